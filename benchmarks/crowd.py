@@ -35,7 +35,7 @@ from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.registration import Registration
 from raftchaos.client import Client
-from raftchaos.client.ways import Credentials
+from raftchaos.client.endpoints import Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.consensus.replica import ReplicaConfig
 from raftchaos.core.fsm.commands import RegisterNode
@@ -44,7 +44,7 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.peer.membership import PeerReplica
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 
 HERE = Path(__file__).resolve().parent.parent

@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 
 from benchmarks.load import Target
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 
 READY_SECONDS = 30
 KEY, VALUE = b"node-1", b"x" * 50

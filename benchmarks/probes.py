@@ -33,9 +33,9 @@ from benchmarks.report import machine, show, table
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.__main__ import _enter_sandbox
-from raftchaos.probes.asking import ProbeAccess, ProbePolicy
+from raftchaos.probes.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.broker import BrokeredEventLoop
-from raftchaos.probes.serving import create_prober, run_probe_once
+from raftchaos.probes.runner import create_prober, run_probe_once
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 READINGS = 10

@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.load import cpu
 from benchmarks.report import machine, show, table
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.identity.local import find_socket
+from raftchaos.identity.unix_socket import find_socket
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess
 
 COMMITS = 50

@@ -29,7 +29,7 @@ import psutil
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.pid_watch import process_start_time
-from raftchaos.subprocesses.launch import PeerProcess, free_port
+from raftchaos.subprocesses.local_peer import PeerProcess, free_port
 
 FOLDERS = {"disk": None, "memory": "/dev/shm"}
 

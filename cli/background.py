@@ -25,7 +25,7 @@ import click
 from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
 from raftchaos.hints import RunCommand
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 if TYPE_CHECKING:
     from raftchaos.config import PeerSettings
@@ -54,7 +54,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
         return peers
     from raftchaos.config import peer_settings, read_config
     from raftchaos.files import is_locked
-    from raftchaos.identity.local import find_peer_pid, find_socket, was_killed
+    from raftchaos.identity.unix_socket import find_peer_pid, find_socket, was_killed
 
     config = _find_config(files)
     config_values = read_config(config) if config is not None else {}
@@ -91,7 +91,7 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     the other. The peer may have additional proxies that were added after it started.
     """
     from raftchaos.cli.connection import call_peer
-    from raftchaos.identity.local import find_peer_pid
+    from raftchaos.identity.unix_socket import find_peer_pid
 
     running = call_peer(settings.listen, lambda client: client.proxies())
     actual = {(proxy.name, port, proxy.upstream) for proxy in running for port in (0, parse_address(proxy.listen)[1])}
@@ -117,7 +117,7 @@ def _find_config(files: Sequence[Path]) -> Path | None:
     first_path = files[0].absolute()
     folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
     candidates = (folder / "peer.yaml" for folder in folders)
-    config = next((file for file in candidates if file.is_file() and not starting.is_replaceable_by_others(file)), None)
+    config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
     current_folder = Path.cwd()
     return (
         config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config
@@ -128,7 +128,7 @@ def _find_config(files: Sequence[Path]) -> Path | None:
 def _startup_lock() -> Iterator[None]:
     """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
     from raftchaos.files import open_lock
-    from raftchaos.identity.local import runtime_directory
+    from raftchaos.identity.unix_socket import runtime_directory
 
     lock = open_lock(runtime_directory() / "starting")
     try:
@@ -184,15 +184,15 @@ def _start_peer(settings: PeerSettings, config: Path | None) -> None:
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
-    from raftchaos.subprocesses.launch import READY_TIMEOUT, STOP_TIMEOUT, responds_ok
+    from raftchaos.subprocesses.local_peer import READY_TIMEOUT, STOP_TIMEOUT, responds_ok
 
     arguments = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
     log_path = settings.data_dir / "peer.log"
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with log_path.open("wb") as log:
-        process = starting.start(
-            starting.python_command(*arguments),
-            starting.inherited_environment(),
+        process = spawn.start(
+            spawn.python_command(*arguments),
+            spawn.inherited_environment(),
             stdout=log,
             stderr=log,
             start_new_session=True,

@@ -66,7 +66,7 @@ def _open_in_browser(link: str) -> Iterator[None]:
     The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
     a file that redirects to the link and that only this user can read.
     """
-    from raftchaos.subprocesses.starting import start
+    from raftchaos.subprocesses.spawn import start
 
     if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         yield  # A text-mode browser would take over this terminal.

@@ -47,7 +47,7 @@ def read_contexts() -> dict[str, Login]:
         HostEnvironmentError: Other users can read the file.
         DataCorrupt: The file cannot be parsed.
     """
-    from raftchaos.identity.private import check_private_file
+    from raftchaos.identity.private_files import check_private_file
 
     try:
         file = contexts_file()
@@ -95,8 +95,8 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
             command such as `halt` is meant for the local one.
     """
     from raftchaos.client import Credentials
-    from raftchaos.identity.local import find_socket, was_killed
-    from raftchaos.identity.private import check_private_file
+    from raftchaos.identity.private_files import check_private_file
+    from raftchaos.identity.unix_socket import find_socket, was_killed
 
     peers = require_addresses(peer_option)
     may_fall_back = allow_fallback and peer_option == DEFAULT_API

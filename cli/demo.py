@@ -71,7 +71,7 @@ def _serve_shop(port: int, listen: str, fixed: bool) -> None:
     import asyncio
     import contextlib
 
-    from raftchaos.demo.open_shop import DEPENDENCIES, ENTRY_PROXY, open_shop, watch_peer
+    from raftchaos.demo.explore_shop import DEPENDENCIES, ENTRY_PROXY, open_shop, watch_peer
 
     _check_address_is_free(listen)
 
@@ -116,7 +116,7 @@ def run_demo() -> DemoOutcome:
     import asyncio
 
     from raftchaos.demo.demonstration import Demonstration
-    from raftchaos.subprocesses.launch import kill_marked
+    from raftchaos.subprocesses.local_peer import kill_marked
 
     started_at = time.monotonic()
     with task_display() as display:

@@ -17,10 +17,10 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.output import colorize, escape, show, table
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
-from raftchaos.identity.local import find_socket
+from raftchaos.identity.unix_socket import find_socket
 
 if TYPE_CHECKING:
-    from raftchaos.first_steps.machine import Check
+    from raftchaos.onboarding.preflight import Check
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
@@ -46,7 +46,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
       raftchaos doctor
       raftchaos doctor --config chaos/peer.yaml
     """
-    from raftchaos.first_steps.machine import Check, check_disk, check_machine
+    from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 
     config_values = read_config(config) if config is not None else {}
     try:
@@ -96,7 +96,7 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
         start_command: The command to suggest for starting the peer.
     """
     from raftchaos.client import Client
-    from raftchaos.first_steps.machine import Check
+    from raftchaos.onboarding.preflight import Check
 
     check_name = f"peer {address}"
     _, credentials = credentials_for(address, allow_fallback=False)

@@ -14,7 +14,7 @@ from raftchaos.cli.task_view import conditions_part, disarmed_part, mode_suffix,
 from raftchaos.cli.waiting import submit_and_wait
 from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.faults.proxy import EXPLORE
-from raftchaos.report.words import format_fault
+from raftchaos.report.text import format_fault
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

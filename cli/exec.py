@@ -46,7 +46,7 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
       raftchaos proxy add bank 127.1.0.2:443 api.bank.example:443
       raftchaos exec -- python shop.py
     """
-    from raftchaos.subprocesses.elsewhere import exec_with_overrides
+    from raftchaos.subprocesses.host_override import exec_with_overrides
 
     # The program will trust what the peer returns, so a stored login for another cluster must not be used.
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)

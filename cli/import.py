@@ -11,7 +11,7 @@ from raftchaos.cli.files import FILES_ARGUMENT, read_texts
 from raftchaos.cli.output import as_yaml, emit, escape, show
 
 if TYPE_CHECKING:
-    from raftchaos.imports.foreign import Remark
+    from raftchaos.importers.source_document import Remark
 
 _EXIT_INCOMPLETE: Final = 4
 """The exit code when a part of the input could not be converted."""
@@ -38,7 +38,7 @@ def command(files: tuple[Path, ...], output: str) -> None:
       raftchaos import pod-kill.yaml > experiment.yaml
     """
     from raftchaos.errors import InvalidDocument
-    from raftchaos.imports.importing import import_text
+    from raftchaos.importers.dispatch import import_text
 
     errors: list[InvalidDocument] = []
     documents: list[dict[str, Any]] = []

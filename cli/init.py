@@ -19,11 +19,11 @@ from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import Conflict, UsageError
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
-from raftchaos.identity.local import find_peer_pid
+from raftchaos.identity.unix_socket import find_peer_pid
 
 if TYPE_CHECKING:
-    from raftchaos.first_steps.experiments import PlannedProxy
-    from raftchaos.first_steps.peer import PlannedPeer
+    from raftchaos.onboarding.experiments import PlannedProxy
+    from raftchaos.onboarding.peer import PlannedPeer
 
 _PEER_HEADER: Final = """\
 # A peer with a proxy for each service that yours needs. `raftchaos run` starts it in the background if it does not run;
@@ -86,11 +86,11 @@ def command(
       raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
     """
     from raftchaos.cli.init_questions import prompt_dependencies, prompt_health_criteria, prompt_service
-    from raftchaos.first_steps import searches
-    from raftchaos.first_steps.clusters import detect_clusters
-    from raftchaos.first_steps.experiments import HealthCriteria, generate_experiments, parse_dependency, parse_status
-    from raftchaos.first_steps.peer import plan_peer
-    from raftchaos.first_steps.service import observe_service, parse_service_location
+    from raftchaos.onboarding import explore as onboarding_explore
+    from raftchaos.onboarding.clusters import detect_clusters
+    from raftchaos.onboarding.experiments import HealthCriteria, generate_experiments, parse_dependency, parse_status
+    from raftchaos.onboarding.peer import plan_peer
+    from raftchaos.onboarding.service import observe_service, parse_service_location
 
     missing = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
     if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
@@ -111,13 +111,13 @@ def command(
     healthy = healthy or prompt_health_criteria(target, first_response, status)
 
     clusters = asyncio.run(detect_clusters(address for _, address in named_dependencies))
-    unsupported_reason = searches.unsupported_reason(target, [address for _, address in named_dependencies])
+    unsupported_reason = onboarding_explore.unsupported_reason(target, [address for _, address in named_dependencies])
     if weak_spots and unsupported_reason:
         raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
     peer = plan_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
     documents = generate_experiments(target, healthy, peer.name, peer.proxies)
     if peer.entry:
-        documents[searches.EXPLORATION_NAME] = searches.generate_exploration(
+        documents[onboarding_explore.EXPLORATION_NAME] = onboarding_explore.generate_exploration(
             target, healthy, peer.name, peer.entry, peer.proxies
         )
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
@@ -166,8 +166,8 @@ def _validate_and_probe(texts: Mapping[Path, str], proxies: Iterable[PlannedProx
     Raises:
         InvalidDocument: `raftchaos validate` would reject an experiment.
     """
-    from raftchaos.first_steps.service import check_readiness
     from raftchaos.model.loader import load_files, resolve
+    from raftchaos.onboarding.service import check_readiness
 
     resolved = resolve(load_files((str(file), text) for file, text in texts.items()))
     return asyncio.run(check_readiness(resolved[0].steady_state[0], [proxy.upstream for proxy in proxies]))

@@ -12,12 +12,12 @@ import click
 from raftchaos.address import format_address
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
-from raftchaos.first_steps.dependencies import Dependency, find_socket_owners, rank_dependencies, sockets
-from raftchaos.first_steps.experiments import HealthCriteria, parse_dependency, parse_status
-from raftchaos.first_steps.service import observe_service, parse_service_location
+from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, rank_dependencies, sockets
+from raftchaos.onboarding.experiments import HealthCriteria, parse_dependency, parse_status
+from raftchaos.onboarding.service import observe_service, parse_service_location
 
 if TYPE_CHECKING:
-    from raftchaos.first_steps.service import Service, ServiceObservation
+    from raftchaos.onboarding.service import Service, ServiceObservation
 
 T = TypeVar("T")
 

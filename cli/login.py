@@ -71,7 +71,7 @@ def command(
     async def verify_credentials() -> tuple[Credentials, ClusterStatus]:
         credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
         if not ca_pem:
-            from raftchaos.client.ways import fetch_authority
+            from raftchaos.client.endpoints import fetch_authority
 
             pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())

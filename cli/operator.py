@@ -99,8 +99,8 @@ def run_command(
     from raftchaos.kubernetes import SERVICE_ACCOUNT
     from raftchaos.logs import set_up
     from raftchaos.model.schema.names import SYSTEM_NAMESPACES
-    from raftchaos.operator.bounds import OperatorPolicy
     from raftchaos.operator.main import OperatorSettings, run_operator
+    from raftchaos.operator.policy import OperatorPolicy
 
     blast_radius = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None

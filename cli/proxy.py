@@ -137,7 +137,7 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     from raftchaos.files import read_bytes
     from raftchaos.identity import pod_certificates
     from raftchaos.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
-    from raftchaos.subprocesses.elsewhere import system_ca_bundles, write_trust_stores
+    from raftchaos.subprocesses.host_override import system_ca_bundles, write_trust_stores
 
     subject_alt_names(hosts)
     trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"

@@ -31,7 +31,7 @@ from raftchaos._version import VERSION as __version__
 
 if TYPE_CHECKING:
     from raftchaos.analytics.engine import AdvancedAnalyticsEngine
-    from raftchaos.analytics.recording.analytics import ChaosAnalytics
+    from raftchaos.analytics.recording.store import ChaosAnalytics
     from raftchaos.client import Client
     from raftchaos.coordinator import DistributedCoordinator, OrchestratedScenario, ScenarioStep
 
@@ -47,7 +47,7 @@ __all__ = [
 
 _LAZY_IMPORTS = {
     "AdvancedAnalyticsEngine": "raftchaos.analytics.engine",
-    "ChaosAnalytics": "raftchaos.analytics.recording.analytics",
+    "ChaosAnalytics": "raftchaos.analytics.recording.store",
     "Client": "raftchaos.client",
     "DistributedCoordinator": "raftchaos.coordinator",
     "OrchestratedScenario": "raftchaos.coordinator",

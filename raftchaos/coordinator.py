@@ -21,7 +21,7 @@ from raftchaos.client import Client
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.model.api.cluster import NodeView
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.subprocesses.launch import READY_TIMEOUT, PeerProcess
+from raftchaos.subprocesses.local_peer import READY_TIMEOUT, PeerProcess
 
 Json = dict[str, Any]
 _POLL_INTERVAL_SECONDS = 0.1

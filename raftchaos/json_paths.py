@@ -10,7 +10,7 @@ from typing import Any, Final
 from jsonpath import JSONPathEnvironment, JSONPathError
 from jsonpath.function_extensions import ExpressionType, FilterFunction
 
-from raftchaos.patterns import search, validate_regex
+from raftchaos.safe_regex import search, validate_regex
 
 
 class _RegexFunction(FilterFunction):

@@ -34,7 +34,7 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
 
 def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
     """Show each weak spot with its error when `assert raftchaos.explore(call) == []` fails."""
-    explore_module = sys.modules.get("raftchaos.testing.exploring")
+    explore_module = sys.modules.get("raftchaos.testing.explore")
     if explore_module is None or op != "==" or not isinstance(left, explore_module.WeakSpots):
         return None
     return [f"{left!r} == {right!r}", *left.lines()]

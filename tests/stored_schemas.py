@@ -23,7 +23,7 @@ from msgspec import inspect
 
 from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.agent.proxy_config import ProxyConfig
-from raftchaos.analytics.recording.analytics import ChaosAnalytics, KnownFault
+from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
 from raftchaos.consensus.entries import Call, MemberChange
 from raftchaos.consensus.storage.hard_state import HardState
 from raftchaos.consensus.storage.snapshot import Snapshot
@@ -41,7 +41,7 @@ from raftchaos.faults.journal import records as journal_records
 from raftchaos.model import probes
 from raftchaos.model.api.access import AuditLine
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.records import formats, sealed
+from raftchaos.records import checksummed, formats
 
 PINS = Path(__file__).parent / "data" / "schemas"
 
@@ -210,7 +210,7 @@ def _commands() -> dict[str, str]:
 def _undo_journal() -> dict[str, str]:
     record = journal_records.UndoRecord("run", 0, "continuous", ({"do": "step"},), done=True, effects=({"touched": 1},))
     parts: dict[str, str] = {}
-    for _, body in sealed.iter_records(journal_records.encode_record(record), 0):
+    for _, body in checksummed.iter_records(journal_records.encode_record(record), 0):
         entry = msgpack.unpackb(body)
         parts |= _describe_sample(entry["t"], entry)
     for step in ("proxy.revert", plan.PLUGIN_STEP_PREFIX, *plan._STEP_HANDLERS, *plan._BATCH_HANDLERS):

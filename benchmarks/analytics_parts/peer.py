@@ -24,7 +24,7 @@ from benchmarks.load import cpu
 from benchmarks.proxied_cluster import PEERS, watched
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.http_client import http_session
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, wait_until
 

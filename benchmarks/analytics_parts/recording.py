@@ -19,8 +19,8 @@ import numpy as np
 
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, Resolution
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 

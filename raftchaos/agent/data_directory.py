@@ -18,7 +18,7 @@ from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError
 from raftchaos.files import open_lock
-from raftchaos.identity.private import check_directory_writers
+from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.records import formats
 from raftchaos.records.files import check_format_versions, read_record, write_record
 from raftchaos.records.record import Count, Record

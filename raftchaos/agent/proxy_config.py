@@ -28,8 +28,8 @@ from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate
+from raftchaos.identity.tls_upstream import check_upstream_tls_files
 from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
 
 _LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")

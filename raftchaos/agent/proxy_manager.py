@@ -37,7 +37,7 @@ from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, 
 from raftchaos.core.stats.traffic_bucket import BucketArrivals
 from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.hints import InspectWith
-from raftchaos.identity.stand_in import ensure_host_certificates
+from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record

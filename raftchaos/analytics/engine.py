@@ -14,17 +14,17 @@ from raftchaos import limits
 from raftchaos.analytics.forecasts.decomposition import decompose, periods_in_steps
 from raftchaos.analytics.forecasts.model_cache import CachedModel
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast, to_insight, with_outcome
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.recording.metrics import value_bounds
-from raftchaos.analytics.relations.calm import TimeRange, baseline_start, find_disturbances, mask_disturbances
-from raftchaos.analytics.relations.groups import ControlGroups
+from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.relations.baseline import TimeRange, baseline_start, find_disturbances, mask_disturbances
+from raftchaos.analytics.relations.control_groups import ControlGroups
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.analytics.watching import RESOURCE_LIMITS, IncidentDetector
 from raftchaos.core.ports.analyst_report import (
     FORECAST_FAILURE_REASONS,
     FORECAST_METRICS,

@@ -28,7 +28,7 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.api_backend import PeerServices
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import Forbidden, TooManyFailures, Unauthenticated
-from raftchaos.http_server.shares import CpuBudget
+from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.identity.subjects import PEER, peer_mismatch, subject_of
 from raftchaos.identity.tokens import parse_api_token, verify_secret
 from raftchaos.model.state.roles import Role

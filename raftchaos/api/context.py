@@ -17,8 +17,8 @@ from raftchaos.clock import Clock
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.api_backend import PeerServices, no_quorum_hint, no_quorum_message
 from raftchaos.errors import NoQuorum
-from raftchaos.http_server.reading import ValidatorPool
-from raftchaos.http_server.shares import SlotPool
+from raftchaos.http_server.fair_queue import SlotPool
+from raftchaos.http_server.validator_pool import ValidatorPool
 
 T = TypeVar("T")
 

@@ -15,10 +15,10 @@ from raftchaos.clock import Clock
 from raftchaos.core.ports.api_backend import PeerServices
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.http_server.problems import problem_middleware
-from raftchaos.http_server.shares import CpuBudget
-from raftchaos.identity.local import publish_socket, unpublish_socket
+from raftchaos.http_server.server import HttpServer
+from raftchaos.identity.unix_socket import publish_socket, unpublish_socket
 
 _LISTEN_ERROR_REASONS = {
     errno.EADDRINUSE: "another program listens there",

@@ -28,11 +28,11 @@ from contextlib import suppress
 from raftchaos import limits
 from raftchaos.client.access import AccessCalls
 from raftchaos.client.analytics import AnalyticsCalls
-from raftchaos.client.calls import Json, path_segment
+from raftchaos.client.base import Json, path_segment
+from raftchaos.client.endpoints import Credentials
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls, new_task_id
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
-from raftchaos.client.ways import Credentials
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.cluster import (
     ClusterStatus,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos import limits
-from raftchaos.client.calls import ClientBase, path_segment
+from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.model.api.access import (
     AuditTrail,
     Authorities,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.client.calls import ClientBase, path_segment
+from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.model.api.analytics import (
     AnalyticsResponse,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raftchaos.client.calls import ClientBase, path_segment, random_id
+from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.model.api.cluster import RemovalAnswer
 from raftchaos.model.api.schedules import FreezeBody, Freezes, FreezeView, Schedules, ScheduleView, TriggerBody
 from raftchaos.model.api.tasks import PreviewBody, TaskView

@@ -9,7 +9,8 @@ from contextlib import aclosing
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.client.calls import ClientBase, Json, path_segment, random_id
+from raftchaos.client.base import ClientBase, Json, path_segment, random_id
+from raftchaos.client.endpoints import NotSentError
 from raftchaos.client.transport import (
     ATTEMPT_TIMEOUT_SECONDS,
     PREFIX,
@@ -17,7 +18,6 @@ from raftchaos.client.transport import (
     ApiRequest,
     ResponseLostError,
 )
-from raftchaos.client.ways import NotSentError
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.report import TaskReport

@@ -20,8 +20,8 @@ from msgspec import Struct, field
 from raftchaos import limits
 from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
 from raftchaos.blocking_http import EmptyResponseError
+from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError
 from raftchaos.client.http import NOT_A_PEER_HINT, ConnectError, ConnectionPool, IncompleteResponseError
-from raftchaos.client.ways import Credentials, EndpointResolver, NotSentError
 from raftchaos.errors import (
     Busy,
     NoQuorum,

@@ -23,8 +23,8 @@ from raftchaos.client import Client
 from raftchaos.console.sessions import Sessions, is_same_user
 from raftchaos.errors import Forbidden, RaftchaosError, Unauthenticated
 from raftchaos.http_server.bodies import read_body
-from raftchaos.http_server.port import HttpServer
 from raftchaos.http_server.problems import problem_middleware
+from raftchaos.http_server.server import HttpServer
 from raftchaos.model.api.access import ConsoleLogin, LinkBody
 from raftchaos.model.api.cluster import HaltBody
 from raftchaos.model.sse import ServerSentEvent, encode, heartbeat

@@ -15,14 +15,14 @@ from typing import Any
 
 from raftchaos.client import Client
 from raftchaos.demo.failover import Failover, fail_over
-from raftchaos.demo.stage import PROXY_NAME, DemoProcesses
+from raftchaos.demo.processes import PROXY_NAME, DemoProcesses
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, RevertFailed
 from raftchaos.model.api.base import ApiObject
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, Verdict
-from raftchaos.subprocesses import launch
+from raftchaos.subprocesses import local_peer
 
 STEP_SECONDS = 5.0
 PAUSE_BEFORE_STEP_SECONDS = 3.0
@@ -120,7 +120,7 @@ class Demonstration:
                 leftover_processes = await processes.stop_all()
         leftover_processes += [
             f"process {process.pid} still runs"
-            for process in await asyncio.to_thread(launch.find_marked, processes.family)
+            for process in await asyncio.to_thread(local_peer.find_marked, processes.family)
         ]
         verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
         problems = [

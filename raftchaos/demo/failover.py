@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from raftchaos.client import Client
-from raftchaos.demo.stage import DemoProcesses
+from raftchaos.demo.processes import DemoProcesses
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable
 from raftchaos.model.api.base import ApiObject
 from raftchaos.proxy.control.protocol import call_all

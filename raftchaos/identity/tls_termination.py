@@ -11,7 +11,7 @@ from typing import Final
 
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.files import read_regular_file
-from raftchaos.identity.private import check_private_file
+from raftchaos.identity.private_files import check_private_file
 
 log = logging.getLogger(__name__)
 # The upstream gets the protocol that the client speaks, so HTTP/2 is chosen only if the client offers nothing else.

@@ -18,7 +18,7 @@ from raftchaos.clock import Clock
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path, read_regular_file
-from raftchaos.identity.private import check_private_file
+from raftchaos.identity.private_files import check_private_file
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.model.probes.failure_text import describe_failure
 from raftchaos.model.probes.failures import ProbeFailure, UnexpectedStatus

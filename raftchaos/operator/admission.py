@@ -13,21 +13,21 @@ from typing import Any, Final
 
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, Busy, InvalidDocument, Refused, TooLarge
-from raftchaos.http_server.shares import CpuBudget
+from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.kubernetes import Json
 from raftchaos.model.schema.names import is_name
-from raftchaos.operator.applied_by import (
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import (
     APPLIED_BY_ANNOTATION,
     AppliedByRecord,
+    ExperimentAuthorizer,
     encode_applied_by,
     hash_scenarios,
     parse_user_info,
 )
-from raftchaos.operator.bounds import OperatorPolicy
 from raftchaos.operator.documents import fetch_scenarios, format_refusal, to_document
-from raftchaos.operator.examining import analyze_experiment, check_policy, check_scenario
-from raftchaos.operator.kubernetes import ApiServerClient
-from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.validation import analyze_experiment, check_policy, check_scenario
 
 _HTTP_UNPROCESSABLE: Final = 422
 _DEFERRED_CHECK_WARNING: Final = "Kubernetes could not be queried about it now, so it is checked when it begins"

@@ -11,9 +11,9 @@ from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.spec.steps import iter_spec_entries
-from raftchaos.operator.bounds import OperatorPolicy
-from raftchaos.operator.examining import check_policy
-from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.validation import check_policy
 
 _HTTP_NOT_FOUND: Final = 404
 

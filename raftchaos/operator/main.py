@@ -15,17 +15,17 @@ from raftchaos.client import Client
 from raftchaos.clock import SystemClock
 from raftchaos.kubernetes import SERVICE_ACCOUNT, in_cluster_url
 from raftchaos.operator.admission import AdmissionWebhook
-from raftchaos.operator.bounds import OperatorPolicy
-from raftchaos.operator.election import LeaderElection
-from raftchaos.operator.examining import check_policy
-from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import ExperimentAuthorizer
+from raftchaos.operator.controller import ExperimentController
+from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.leader_election import LeaderElection
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.operator import ExperimentController
-from raftchaos.operator.port import serve_https
-from raftchaos.operator.registration import WebhookRegistrar
-from raftchaos.operator.rights import ExperimentAuthorizer
-from raftchaos.operator.troubles import DeduplicatingErrorLog
-from raftchaos.operator.watching import ExperimentInformer
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.server import serve_https
+from raftchaos.operator.validation import check_policy
+from raftchaos.operator.webhook_config import WebhookRegistrar
 
 _NAMESPACE_FILE: Final = "namespace"
 """The file in a service account's directory that holds the pod's namespace."""

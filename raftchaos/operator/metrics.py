@@ -10,7 +10,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from raftchaos import limits
-from raftchaos.operator.deciding import ExperimentResource
+from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.telemetry.catalogue.metric import OTHER
 from raftchaos.telemetry.catalogue.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
 

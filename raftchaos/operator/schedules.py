@@ -11,11 +11,11 @@ from raftchaos.errors import InvalidDocument, NotFound, Refused, UsageError
 from raftchaos.model.api.schedules import ScheduleView
 from raftchaos.model.api.tasks import TaskRow
 from raftchaos.model.state.statuses import Verdict
-from raftchaos.operator.bounds import OperatorPolicy
-from raftchaos.operator.deciding import ExperimentResource
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission
-from raftchaos.operator.kubernetes import ApiServerClient
-from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
 
 SCHEDULE_POLL_SECONDS: Final = 10.0

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import ClusterEvent, FaultUpdate, TrafficUpdate
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.stats.traffic_bucket import decode_totals

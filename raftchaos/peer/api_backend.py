@@ -15,7 +15,7 @@ from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.membership import MembershipManager
 from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.analytics.analyst.process import AnalystProcess
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.api.events import EventFeed
 from raftchaos.consensus.replica import Replica
 from raftchaos.core.apply.tasks import existing_task_result
@@ -31,7 +31,7 @@ from raftchaos.core.ports.components import DryRunDetails, Lease, ProposalResult
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.http_server.shares import SingleFlight
+from raftchaos.http_server.fair_queue import SingleFlight
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.peer.analytics_feed import AnalyticsFeed

@@ -11,7 +11,7 @@ from raftchaos.client import Client, Credentials
 from raftchaos.core.fsm.callers import caller_queue_class
 from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.errors import RaftchaosError
-from raftchaos.http_server.shares import SlotPool
+from raftchaos.http_server.fair_queue import SlotPool
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.peer.security.identity import PeerIdentity
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.process import AnalystProcess
-from raftchaos.analytics.recording.readings import HostSampler
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.clock import Clock
 from raftchaos.core.stats.health import HealthReading, HealthTracker
 from raftchaos.core.stats.traffic_bucket import decode_totals

@@ -22,12 +22,12 @@ from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
-from raftchaos.http_server import reading
+from raftchaos.http_server import validator_pool
 from raftchaos.peer.membership import open_replica
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.shutdown import await_unwrapped
 from raftchaos.peer.wiring import Peer
-from raftchaos.subprocesses.starting import new_event_loop
+from raftchaos.subprocesses.spawn import new_event_loop
 
 _MIN_FILE_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.
 
@@ -49,7 +49,7 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
         RaftchaosError: If an error stops the peer.
     """
     if eager:
-        reading.prepare()
+        validator_pool.prepare()
     packages.load()
     _raise_descriptor_limit()
     if settings.insecure:

@@ -17,7 +17,7 @@ from raftchaos.address import format_address, parse_address
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.client import Client
-from raftchaos.client.ways import Credentials
+from raftchaos.client.endpoints import Credentials
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.consensus.replica import Replica, ReplicaConfig
@@ -25,7 +25,7 @@ from raftchaos.core.fsm import version_gate
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import ProposalResult
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachable, UsageError
-from raftchaos.identity.local import find_socket
+from raftchaos.identity.unix_socket import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.state.nodes import Node
 from raftchaos.peer.security.identity import PeerIdentity

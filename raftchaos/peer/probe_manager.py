@@ -18,7 +18,7 @@ from raftchaos import limits
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.hooks import HookRunner
 from raftchaos.agent.sample_reporter import SampleReporter
-from raftchaos.analytics.analyst.process import AnalystProcess
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.model.probes.failures import ProbeFailure, ProbeProcessUnresponsive
@@ -28,9 +28,9 @@ from raftchaos.model.state.runs import RunId
 from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.report_store import ReportStore
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.process import LoadProcess, ProbeProcess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.live_events import LiveEvents

@@ -18,7 +18,7 @@ from raftchaos.core.fsm import backup
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
 from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import CertificateAuthority
-from raftchaos.identity.key_folder import Keystore
+from raftchaos.identity.keystore import Keystore
 
 
 @contextlib.contextmanager

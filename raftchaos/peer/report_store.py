@@ -43,7 +43,7 @@ from raftchaos.core.stats.traffic_bucket import (
     endpoint_of_load,
 )
 from raftchaos.errors import RaftchaosError
-from raftchaos.http_server.shares import WORKER_THREAD_BUDGET
+from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES

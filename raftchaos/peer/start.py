@@ -18,8 +18,8 @@ from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFo
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
-from raftchaos.identity.local import find_peer_pid
-from raftchaos.subprocesses import starting
+from raftchaos.identity.unix_socket import find_peer_pid
+from raftchaos.subprocesses import spawn
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
         RaftchaosError: If an error stops the peer.
     """
     token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # Remove it first, so that no child process inherits it.
-    starting.reset_inherited_state()
+    spawn.reset_inherited_state()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
     try:
         try:

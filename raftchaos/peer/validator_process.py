@@ -1,6 +1,6 @@
 """A fork server for the sandboxed workers that parse and validate documents.
 
-`raftchaos.http_server.reading` starts it as `python -m raftchaos.peer.validator_process`. Even callers with read-only access can
+`raftchaos.http_server.validator_pool` starts it as `python -m raftchaos.peer.validator_process`. Even callers with read-only access can
 submit documents, so the workers have no privileges: they can only compute and respond.
 """
 
@@ -25,14 +25,14 @@ import msgspec
 from raftchaos import limits, model, scenarios
 from raftchaos.errors import RaftchaosError, TooLarge
 from raftchaos.faults.plugins import packages
-from raftchaos.http_server.reading import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
+from raftchaos.http_server.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
 from raftchaos.json_paths import validate_json_path
-from raftchaos.patterns import validate_regex
+from raftchaos.safe_regex import validate_regex
 from raftchaos.subprocesses import sandbox
 
 _PRELOADED_MODULES: Final = (
     "raftchaos.core.planning.dry_run",
-    "raftchaos.operator.examining",
+    "raftchaos.operator.validation",
     "cronsim",
     "difflib",
     "jinja2.debug",

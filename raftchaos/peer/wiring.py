@@ -37,7 +37,7 @@ from raftchaos.core.fsm.commands import RegisterNode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Halted, HostEnvironmentError
-from raftchaos.identity.local import server_socket_path
+from raftchaos.identity.unix_socket import server_socket_path
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.api_backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener

@@ -25,13 +25,13 @@ from yarl import URL
 
 from raftchaos import logs
 from raftchaos.json_paths import find_all
-from raftchaos.probes.asking import ProbePolicy
+from raftchaos.probes.access import SandboxedAccess
+from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.broker import Broker, BrokeredEventLoop
-from raftchaos.probes.helpers import run_privileged_helper, run_unprivileged_helper
-from raftchaos.probes.loads import send_loads
-from raftchaos.probes.main_line import MainProcessChannel
-from raftchaos.probes.means import SandboxedAccess
-from raftchaos.probes.serving import run_probes
+from raftchaos.probes.broker_helpers import run_privileged_helper, run_unprivileged_helper
+from raftchaos.probes.ipc import MainProcessChannel
+from raftchaos.probes.load_runner import send_loads
+from raftchaos.probes.runner import run_probes
 from raftchaos.subprocesses import sandbox
 
 _STDERR_FD: Final = 2

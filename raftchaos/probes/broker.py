@@ -1,6 +1,6 @@
 """The remote procedure calls by which the sandboxed probe process uses its helper processes.
 
-The helpers perform the operations that the sandbox forbids (`raftchaos.probes.opening` and `raftchaos.probes.powers`).
+The helpers perform the operations that the sandbox forbids (`raftchaos.probes.unprivileged_ops` and `raftchaos.probes.privileged_ops`).
 A request is one message with a function's name and arguments. It carries its own reply socket, so that no request waits
 for another. Closing the reply socket cancels the request.
 
@@ -20,8 +20,8 @@ from typing import Any, Final
 from msgspec import convert
 
 from raftchaos.model.probes.failures import HelperFailed, ProbeFailure
-from raftchaos.probes.asking import ProbeUnavailableError
-from raftchaos.probes.opening import AddressBlockedError, ConnectingSocket, start_connect
+from raftchaos.probes.base import ProbeUnavailableError
+from raftchaos.probes.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
 from raftchaos.records.record import pack, unpack
 from raftchaos.threads import DedicatedThread, shielded
 

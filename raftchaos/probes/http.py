@@ -23,10 +23,10 @@ from raftchaos.model.probes.failures import (
     excerpt,
 )
 from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
-from raftchaos.patterns import Glob
-from raftchaos.probes.answers import HttpResponse
-from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
+from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
+from raftchaos.safe_regex import Glob
 
 
 class HttpProber(Prober):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftchaos.kubernetes import Json
 from raftchaos.model.probes.failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
-from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError
+from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
 
 
 class KubernetesProber(Prober):

@@ -22,8 +22,8 @@ from raftchaos.model.probes.failures import (
 )
 from raftchaos.model.probes.file import FileExpected, FileParameters
 from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
-from raftchaos.probes.asking import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.opening import read_public_file
+from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.unprivileged_ops import read_public_file
 
 
 class CommandProber(Prober):

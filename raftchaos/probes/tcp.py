@@ -7,9 +7,9 @@ import time
 from raftchaos.address import parse_address
 from raftchaos.model.probes.failures import PendingOperation, ProbeFailure
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
-from raftchaos.probes.asking import ProbeAccess, Prober
+from raftchaos.probes.base import ProbeAccess, Prober
 from raftchaos.probes.http import check_latency
-from raftchaos.probes.reaching import ServiceClient, ServiceUnreachableError
+from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
 
 
 class TcpProber(Prober):

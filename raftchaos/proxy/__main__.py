@@ -19,7 +19,7 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.control.reaper_watchdog import keep_reaper_running
 from raftchaos.proxy.control.server import ControlServer
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.subprocesses.starting import new_event_loop
+from raftchaos.subprocesses.spawn import new_event_loop
 
 
 def main() -> int:

@@ -9,7 +9,7 @@ import msgspec
 
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import corruption_error, read_regular_file, write_atomically
-from raftchaos.records import sealed
+from raftchaos.records import checksummed
 from raftchaos.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.records.record import unpack
 
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 def write_record(path: Path, file_format: Format, value: Any) -> None:
     """Atomically replace the file with a value that is made of records and plain data."""
-    write_atomically(path, sealed.seal(file_format.header, msgspec.msgpack.encode(value)))
+    write_atomically(path, checksummed.seal(file_format.header, msgspec.msgpack.encode(value)))
 
 
 def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:
@@ -37,7 +37,7 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
         raise HostEnvironmentError(f"cannot read {path}: {error.strerror}") from error
     file_format.check_version(data, path)
     try:
-        return unpack(sealed.unseal(file_format.header, data), value_type)
+        return unpack(checksummed.unseal(file_format.header, data), value_type)
     except ValueError as error:
         raise corruption_error(path, str(error)) from error
 

@@ -9,7 +9,7 @@ from raftchaos.model.explanations import typical_causes
 from raftchaos.model.state.resolved import AssertionKind
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
-from raftchaos.report import words
+from raftchaos.report import text as report_text
 
 _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
@@ -76,7 +76,9 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         return [Advice("It was ended before it could prove anything. Run it again.")]
     category = task.reason_category
     if category is ReasonCategory.ASSERTION:
-        failed_claims = {assertion.claim for assertion in words.assertion_results(report) if assertion.held is False}
+        failed_claims = {
+            assertion.claim for assertion in report_text.assertion_results(report) if assertion.held is False
+        }
         return [*(Advice(text) for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
@@ -84,8 +86,10 @@ def _general_advice(report: TaskReport) -> list[Advice]:
             Advice("Then run the experiment again."),
         ]
     if category is ReasonCategory.STEADY_STATE:
-        failed_probe = next((probe for probe in report.probes if words.is_blamed(report, probe) and probe.told), None)
-        when = f" from {words.format_timestamp(failed_probe.told[0].at_ms)} on" if failed_probe else ""
+        failed_probe = next(
+            (probe for probe in report.probes if report_text.is_blamed(report, probe) and probe.told), None
+        )
+        when = f" from {report_text.format_timestamp(failed_probe.told[0].at_ms)} on" if failed_probe else ""
         causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
         return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
     if category is ReasonCategory.NOT_WELL:
@@ -107,7 +111,7 @@ def _general_advice(report: TaskReport) -> list[Advice]:
             ),
             Advice("See what each step would touch.", "raftchaos run FILE --dry-run"),
         ]
-    failed_node = next((run.node for _, run in words.all_runs(report) if run.status is RunStatus.FAILED), "")
+    failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
     where = f" on {failed_node}" if failed_node else ""
     return [Advice(f"See what the peer{where} lacks for this fault.", "raftchaos fault types"), rerun]
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from raftchaos.model.api.report import ProbeState, TaskReport
 from raftchaos.model.api.tasks import RunView
 from raftchaos.report.markup import Markup, join, tag
-from raftchaos.report.words import all_runs, format_duration, format_names
+from raftchaos.report.text import all_runs, format_duration, format_names
 
 _CHART_HEIGHT_PX: Final = 100
 _LANE_HEIGHT_PX: Final = 16

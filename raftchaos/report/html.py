@@ -19,7 +19,8 @@ from raftchaos._version import VERSION
 from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import Verdict
-from raftchaos.report import charts, words
+from raftchaos.report import charts
+from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
 from raftchaos.report.markup import Markup, tag
 
@@ -82,34 +83,43 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     yield tag("p", task.description, class_="about") if task.description else None
     yield tag(
         "div",
-        tag("p", tag("span", words.VERDICT_SYMBOLS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
-        tag("p", words.headline(report), id="sentence"),
+        tag("p", tag("span", report_text.VERDICT_SYMBOLS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
+        tag("p", report_text.headline(report), id="sentence"),
         class_=f"verdict {verdict}",
         id="verdict",
     )
-    faults = sorted({fault.type for step, run in words.all_runs(report) if run.active_ms for fault in step.faults})
-    nodes = sorted({run.node for _, run in words.all_runs(report) if run.active_ms})
+    faults = sorted(
+        {fault.type for step, run in report_text.all_runs(report) if run.active_ms for fault in step.faults}
+    )
+    nodes = sorted({run.node for _, run in report_text.all_runs(report) if run.active_ms})
     targets = sorted(
-        {words.target_label(target) for _, run in words.all_runs(report) if run.active_ms for target in run.targets}
+        {
+            report_text.target_label(target)
+            for _, run in report_text.all_runs(report)
+            if run.active_ms
+            for target in run.targets
+        }
     )
     fault_duration = (
-        words.format_duration((report.off_ms - task.started_ms) / 1000)
+        report_text.format_duration((report.off_ms - task.started_ms) / 1000)
         if report.off_ms and task.started_ms
         else "not at all"
     )
     recovered_ms = task.service.recovered_ms if task.service else None
     facts = {
-        "When": words.format_timestamp(task.started_ms or task.submitted_ms),
+        "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
-        "What was broken": f"{words.format_names(targets)} ({', '.join(faults)})" if targets else ", ".join(faults),
-        "Where": words.format_names(nodes),
-        "Broke after": words.broke_after(report),
-        "Detected after": words.detected_after(report),
-        "Stopped after": words.stopped_after(report),
-        "Recovered after": words.format_duration(recovered_ms / 1000) if recovered_ms else "",
+        "What was broken": f"{report_text.format_names(targets)} ({', '.join(faults)})"
+        if targets
+        else ", ".join(faults),
+        "Where": report_text.format_names(nodes),
+        "Broke after": report_text.broke_after(report),
+        "Detected after": report_text.detected_after(report),
+        "Stopped after": report_text.stopped_after(report),
+        "Recovered after": report_text.format_duration(recovered_ms / 1000) if recovered_ms else "",
     }
     if task.exploration:
-        facts["What was broken"] = words.format_names([*map(str, task.exploration.candidates)])
+        facts["What was broken"] = report_text.format_names([*map(str, task.exploration.candidates)])
     yield _definition_list(facts)
 
 
@@ -128,7 +138,7 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
             tag("strong", *_with_code_spans(note.subject)),
             *_with_code_spans(f": {note.text}."),
             *(
-                (" ", tag("span", *_with_code_spans(words.as_sentence(note.advice)), class_="hint"))
+                (" ", tag("span", *_with_code_spans(report_text.as_sentence(note.advice)), class_="hint"))
                 if note.advice
                 else ()
             ),
@@ -138,7 +148,7 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
     ]
     return _section(
         "Weak spots",
-        tag("p", words.as_sentence(search.total)),
+        tag("p", report_text.as_sentence(search.total)),
         tag("ol", *spots, class_="spots") if spots else None,
         tag("ul", *notes, class_="signs") if notes else None,
         tag("p", search.risk, class_="hint") if search.risk else None,
@@ -152,12 +162,14 @@ def _with_code_spans(text: str) -> list[str]:
 
 def _clients_section(report: TaskReport) -> Markup | None:
     """Return a table that compares the client traffic before, under and after the faults."""
-    phases = words.traffic_by_phase(report)
+    phases = report_text.traffic_by_phase(report)
     if not phases:
         return None
     names = ("Requests per second", "Failed", "Response time, p50", "Response time, p95")
-    rows = [[name, *values] for name, *values in zip(names, *map(words.phase_cells, phases.values()), strict=True)]
-    loads = words.format_names([load.name for load in report.experiment.load] if report.experiment else [])
+    rows = [
+        [name, *values] for name, *values in zip(names, *map(report_text.phase_cells, phases.values()), strict=True)
+    ]
+    loads = report_text.format_names([load.name for load in report.experiment.load] if report.experiment else [])
     return _section(
         "What clients saw",
         _table(["", *phases], rows, "small"),
@@ -167,26 +179,26 @@ def _clients_section(report: TaskReport) -> Markup | None:
 
 def _assertions_section(report: TaskReport) -> Markup | None:
     results = [
-        (words.VERDICT_BY_ASSERTION_RESULT[assertion.held], assertion.told)
-        for assertion in words.assertion_results(report)
+        (report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], assertion.told)
+        for assertion in report_text.assertion_results(report)
     ]
     if not results:
         return None
     entries = (
-        tag("li", tag("b", words.VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome)
+        tag("li", tag("b", report_text.VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome)
         for outcome, text in results
     )
     return _section("What was asserted", tag("ul", *entries, class_="signs"))
 
 
 def _operations_section(report: TaskReport) -> Markup | None:
-    headers, rows = words.operations_table(report)
+    headers, rows = report_text.operations_table(report)
     table = _table([header.capitalize() for header in headers], rows)
     return _section("Commands and queries", table) if table else None
 
 
 def _anomalies_section(report: TaskReport) -> Markup | None:
-    table = _table([header.capitalize() for header in words.ANOMALY_HEADERS], words.anomaly_rows(report))
+    table = _table([header.capitalize() for header in report_text.ANOMALY_HEADERS], report_text.anomaly_rows(report))
     return _section("Anomalies", table) if table else None
 
 
@@ -245,7 +257,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
         [
             probe.name,
             probe.type,
-            *map(words.format_count, (probe.asked, probe.bad, probe.unknown)),
+            *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown)),
             _first_failure(probe),
         ]
         for probe in report.probes
@@ -255,27 +267,27 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
 
 
 def _first_failure(probe: ReportedProbe) -> str:
-    return f"{words.time_of_day(probe.told[0].at_ms)}: {probe.told[0].text}" if probe.told else ""
+    return f"{report_text.time_of_day(probe.told[0].at_ms)}: {probe.told[0].text}" if probe.told else ""
 
 
 def _runs_section(report: TaskReport) -> Markup:
-    runs, omitted_count = words.runs_for_table(report)
+    runs, omitted_count = report_text.runs_for_table(report)
     rows = [
         [
             run.node,
-            words.step_label(step, run),
-            ", ".join(map(words.target_label, run.targets)),
+            report_text.step_label(step, run),
+            ", ".join(map(report_text.target_label, run.targets)),
             ", ".join(fault.type for fault in step.faults),
             run.status,
-            words.format_duration(words.active_seconds(run)),
-            words.format_effects(run),
+            report_text.format_duration(report_text.active_seconds(run)),
+            report_text.format_effects(run),
             explain_run_reason(run.reason),
         ]
         for step, run in runs
     ]
     hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
     if omitted_count:
-        hints.insert(0, f"{words.format_count(omitted_count)} more runs are in the JSON form of this report.")
+        hints.insert(0, f"{report_text.format_count(omitted_count)} more runs are in the JSON form of this report.")
     table = _table(["Node", "Step", "Done to", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _MAX_EXPANDED_RUNS:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
@@ -287,10 +299,10 @@ def _experiment_section(report: TaskReport) -> Markup:
     """Return the section with the steps, the metadata and, in a collapsed element, the complete experiment."""
     facts = {
         "Task": report.task.id,
-        "Submitted": words.format_timestamp(report.task.submitted_ms),
-        "Ended": words.format_timestamp(report.task.ended_ms),
+        "Submitted": report_text.format_timestamp(report.task.submitted_ms),
+        "Ended": report_text.format_timestamp(report.task.ended_ms),
         "Recorded by": "; ".join(
-            f"{words.format_names([node.name for node in report.nodes if node.version == version])} (raftchaos "
+            f"{report_text.format_names([node.name for node in report.nodes if node.version == version])} (raftchaos "
             f"{version})"
             for version in sorted({node.version for node in report.nodes})
         ),
@@ -298,8 +310,8 @@ def _experiment_section(report: TaskReport) -> Markup:
     rows = [
         [
             step.name,
-            "; ".join(words.format_fault(fault) for fault in step.faults),
-            words.format_duration(step.duration_seconds),
+            "; ".join(report_text.format_fault(fault) for fault in step.faults),
+            report_text.format_duration(step.duration_seconds),
             step.status,
         ]
         for step in report.task.steps
@@ -309,7 +321,9 @@ def _experiment_section(report: TaskReport) -> Markup:
     step_table = tag(
         "div",
         _table(["Step", "Faults", "For", "Ended as"], rows),
-        tag("p", f"Not reached: {words.format_names(unreached_steps)}.", class_="hint") if unreached_steps else None,
+        tag("p", f"Not reached: {report_text.format_names(unreached_steps)}.", class_="hint")
+        if unreached_steps
+        else None,
     )
     metadata = _definition_list(facts)
     if report.experiment is None:

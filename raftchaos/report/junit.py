@@ -17,7 +17,7 @@ from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import Verdict
-from raftchaos.report import words
+from raftchaos.report import text as report_text
 from raftchaos.report.weak_spots import format_note
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -51,12 +51,12 @@ def _suite(report: TaskReport) -> XML.Element:
                 assertion.name,
                 "assertions",
                 0.0,
-                (_ELEMENT_BY_VERDICT.get(words.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
+                (_ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
             )
-            for assertion in words.assertion_results(report)
+            for assertion in report_text.assertion_results(report)
         ),
         *(
-            _case(step.name, "steps", max(map(words.active_seconds, step.runs), default=0.0), _step_outcome(step))
+            _case(step.name, "steps", max(map(report_text.active_seconds, step.runs), default=0.0), _step_outcome(step))
             for step in task.steps
         ),
     ]
@@ -75,7 +75,7 @@ def _suite(report: TaskReport) -> XML.Element:
     for case in cases:
         case.attrib["classname"] = f"{task.name}.{case.attrib['classname']}"
         suite.append(case)
-    XML.SubElement(suite, "system-out").text = f"{task.id}: {words.headline(report)}"
+    XML.SubElement(suite, "system-out").text = f"{task.id}: {report_text.headline(report)}"
     return suite
 
 
@@ -105,11 +105,11 @@ def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XM
 
 
 def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
-    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), words.headline(report)
+    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), report_text.headline(report)
 
 
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
-    if words.is_blamed(report, probe):
+    if report_text.is_blamed(report, probe):
         return _verdict_outcome(report)
     return ("", "") if probe.asked or probe.unknown else ("skipped", "the probe did not run")
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftchaos.model.api.report import SearchSummary, TaskReport
 from raftchaos.model.explanations import explain_run_reason
-from raftchaos.report import words
+from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
 from raftchaos.report.weak_spots import format_note
 
@@ -23,66 +23,66 @@ def render(report: TaskReport) -> str:
 def _lines(report: TaskReport) -> Iterator[str]:
     task = report.task
     yield f"# {_escape(task.name)}: {task.verdict or task.status}"
-    yield from ("", f"**{_escape(words.headline(report))}**")
+    yield from ("", f"**{_escape(report_text.headline(report))}**")
     if task.description:
         yield from ("", _escape(task.description))
     if report.search:
         yield from _search_lines(report.search)
-    if phases := words.traffic_by_phase(report):
+    if phases := report_text.traffic_by_phase(report):
         yield from ("", "## What clients saw", "")
         headers = ["", "requests per second", "failed", "p50", "p95"]
-        yield from _table(headers, [[label, *words.phase_cells(phase)] for label, phase in phases.items()])
-    if assertions := words.assertion_results(report):
+        yield from _table(headers, [[label, *report_text.phase_cells(phase)] for label, phase in phases.items()])
+    if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
             yield (
-                f"- {words.VERDICT_SYMBOLS[words.VERDICT_BY_ASSERTION_RESULT[assertion.held]]} "
+                f"- {report_text.VERDICT_SYMBOLS[report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]]} "
                 f"{_escape(assertion.told)}"
             )
     yield from ("", "## What was done", "")
     rows = [
         [
-            words.step_label(step, run),
-            "; ".join(words.format_fault(fault) for fault in step.faults),
+            report_text.step_label(step, run),
+            "; ".join(report_text.format_fault(fault) for fault in step.faults),
             run.node,
-            ", ".join(map(words.target_label, run.targets)),
+            ", ".join(map(report_text.target_label, run.targets)),
             run.status,
-            words.format_duration(words.active_seconds(run)),
-            words.format_effects(run),
+            report_text.format_duration(report_text.active_seconds(run)),
+            report_text.format_effects(run),
             explain_run_reason(run.reason),
         ]
-        for step, run in words.runs_for_table(report)[0]
+        for step, run in report_text.runs_for_table(report)[0]
     ]
     yield from _table(["step", "fault", "node", "done to", "ended as", "active for", "touched", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [
-            [probe.name, probe.type, *map(words.format_count, (probe.asked, probe.bad, probe.unknown))]
+            [probe.name, probe.type, *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
         yield from _table(["probe", "type", "checks", "failed", "could not run"], probe_rows)
     if report.operations:
         yield from ("", "## Commands and queries", "")
-        yield from _table(*words.operations_table(report))
+        yield from _table(*report_text.operations_table(report))
     if report.anomalies:
         yield from ("", "## Anomalies", "")
-        yield from _table(words.ANOMALY_HEADERS, words.anomaly_rows(report))
+        yield from _table(report_text.ANOMALY_HEADERS, report_text.anomaly_rows(report))
     yield from ("", "## What to do next", "")
     for suggestion in advice_for(report):
         yield f"- {_escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
-    yield from ("", f"Task `{task.id}`, {words.format_timestamp(task.started_ms or task.submitted_ms)}.")
+    yield from ("", f"Task `{task.id}`, {report_text.format_timestamp(task.started_ms or task.submitted_ms)}.")
     for node in report.missing:
         yield from ("", f"The report has no data from {_escape(node.name)}: {_escape(node.reason)}.")
 
 
 def _search_lines(search: SearchSummary) -> Iterator[str]:
-    yield from ("", "## Weak spots", "", _escape(words.as_sentence(search.total)))
+    yield from ("", "## Weak spots", "", _escape(report_text.as_sentence(search.total)))
     if search.weak_spots:
         yield ""
     for spot in search.weak_spots:
         yield (
             f"{spot.number}. **{_escape(spot.name)}** {_escape(spot.effect)}. "
-            f"{_escape(words.as_sentence(spot.evidence))}"
+            f"{_escape(report_text.as_sentence(spot.evidence))}"
         )
     for title, notes in (("Warnings", search.warnings), ("Other faults and pairs", search.others)):
         if notes:

@@ -33,7 +33,7 @@ from raftchaos.model.explore.findings import (
     fault_sets_to_settle,
 )
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.report.words import format_count, format_duration, format_names
+from raftchaos.report.text import format_count, format_duration, format_names
 
 _SHED_CELLS: Final = "cells"
 """The entry in a task's `shed` that says that its cells were dropped to save space."""

@@ -16,7 +16,7 @@ from typing import Final
 
 from raftchaos.clock import Backoff
 from raftchaos.records.wire import FrameError
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 _MIN_RESTART_DELAY_SECONDS: Final = 0.5  # The delay before restarting a process that had been working.
 _MAX_RESTART_DELAY_SECONDS: Final = (
@@ -110,7 +110,7 @@ class ChildProcess(ABC):
         with contextlib.ExitStack() as stack:
             stack.callback(child_end.close)
             stack.callback(parent_end.close)
-            process = await starting.start_async(
+            process = await spawn.start_async(
                 [*self._command, "--socket", str(child_end.fileno())],
                 self._environment,
                 stdout=asyncio.subprocess.DEVNULL,

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.errors import Refused
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 
 def plugin_executable(folder: Path | None, name: str, *, for_owner: bool = False) -> Path:
@@ -73,6 +73,6 @@ def validate_executable(path: Path, *, for_owner: bool = False) -> str | None:
             return f"{checked_path} belongs to another user"
         if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             return f"{checked_path} can be changed by other users"
-    if starting.is_replaceable_by_others(path.parent):
+    if spawn.is_replaceable_by_others(path.parent):
         return f"another user can put something else in the place of a folder above {path.parent.parent}"
     return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is not an executable file"

@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from raftchaos.subprocesses import starting, system_calls
+from raftchaos.subprocesses import seccomp, spawn
 
 SANDBOX_UID: Final = 61_000
 """The user and group id of sandboxed processes when the peer runs as root.
@@ -80,7 +80,7 @@ def seal() -> Protections:
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
     return _apply_protections(
-        {"no files, ports and signals": _apply_landlock, "few system calls": system_calls.install_filter}
+        {"no files, ports and signals": _apply_landlock, "few system calls": seccomp.install_filter}
     )
 
 
@@ -119,8 +119,8 @@ def detect_protections() -> Protections:
 
     Raises OSError, ValueError or `subprocess.TimeoutExpired` if the test process fails.
     """
-    command = starting.python_command("-m", "raftchaos.subprocesses.sandbox")
-    with starting.start(command, starting.sandbox_environment(), stdout=subprocess.PIPE) as process:
+    command = spawn.python_command("-m", "raftchaos.subprocesses.sandbox")
+    with spawn.start(command, spawn.sandbox_environment(), stdout=subprocess.PIPE) as process:
         try:
             output, _ = process.communicate(timeout=_SELF_TEST_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:

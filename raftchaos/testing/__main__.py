@@ -17,7 +17,7 @@ from pathlib import Path
 from raftchaos.client import Client
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.subprocesses.launch import PeerProcess
+from raftchaos.subprocesses.local_peer import PeerProcess
 from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 

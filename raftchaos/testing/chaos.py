@@ -14,7 +14,7 @@ from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFa
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
-    from raftchaos.testing.exploring import ProxyFaultFactory, WeakSpots
+    from raftchaos.testing.explore import ProxyFaultFactory, WeakSpots
 
 __all__ = ["Chaos", "Fault", "Proxy", "UntouchedFault"]
 
@@ -81,7 +81,7 @@ class Chaos(FaultInjector):
             ValueError: An argument is invalid.
         """
         # Only exploration needs pytest, so the rest of this class works without it.
-        from raftchaos.testing.exploring import Explorer
+        from raftchaos.testing.explore import Explorer
 
         if at_once < 1:
             raise ValueError(f"found at_once={at_once}, expected at least 1")

@@ -18,8 +18,8 @@ from typing import Final
 
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import short_socket_path
-from raftchaos.subprocesses import starting
-from raftchaos.subprocesses.launch import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
+from raftchaos.subprocesses import spawn
+from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
 
 NODE_NAME: Final = "tests"
 """The node name of the shared peer."""
@@ -106,11 +106,11 @@ def _connect_to_keeper(folder: Path) -> tuple[socket.socket, bool]:
 
 
 def _start_keeper(folder: Path, listener: socket.socket) -> None:
-    command = starting.python_command("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
+    command = spawn.python_command("-m", "raftchaos.testing", str(listener.fileno()), str(folder))
     with (folder / "keeper.log").open("ab") as log:
-        process = starting.start(
+        process = spawn.start(
             command,
-            starting.inherited_environment(),
+            spawn.inherited_environment(),
             stdout=log,
             stderr=log,
             pass_fds=[listener.fileno()],

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.ledgers import keeping
-from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.write_audit import recorder
 
 
 async def write_and_verify(
@@ -20,7 +20,7 @@ async def write_and_verify(
 ) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
     settings = WriteAuditRequest(load, 1, False, 20.0)
-    ledger = keeping.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
+    ledger = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
     task = asyncio.create_task(ledger.run())
     try:
         for _ in range(writes):

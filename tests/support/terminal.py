@@ -14,8 +14,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.identity.local import remove_stale_socket
-from raftchaos.subprocesses.launch import free_port, responds_ok
+from raftchaos.identity.unix_socket import remove_stale_socket
+from raftchaos.subprocesses.local_peer import free_port, responds_ok
 from tests.support.processes.cluster_driver import wait_until
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")

@@ -6,7 +6,7 @@ import base64
 import re
 
 from raftchaos.kubernetes import Json
-from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.api_client import ApiServerClient
 
 WEBHOOK_SERVICE = {"name": "raftchaos-operator", "namespace": "chaos"}
 

@@ -24,7 +24,7 @@ from raftchaos.faults.process.procfs import read_process
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.peer.recovery import read_backup
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
-from raftchaos.records import formats, sealed
+from raftchaos.records import checksummed, formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.formats import Format
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
@@ -181,7 +181,7 @@ def test_a_fault_in_the_undo_journal_of_an_earlier_build_can_be_reverted(old_dir
             step = {"do": "processes.resume", "pid": running.pid, "start": running.start_ticks}
             entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
             with (old_directory / "undo" / "journal").open("ab") as journal:
-                journal.write(sealed.encode_record(msgpack.packb(entry)))
+                journal.write(checksummed.encode_record(msgpack.packb(entry)))
 
             assert revert_all(old_directory).reverted == ("old/1/0/a/1",)
             resumed = read_process(victim.pid)

@@ -24,7 +24,7 @@ def main() -> int:
     arguments = parser.parse_args()
     prepare()
     # Import numpy only after lowering the priority: that takes seconds of CPU time, which an election may need.
-    from raftchaos.analytics.analyst.serving import run
+    from raftchaos.analytics.analyst.loop import run
 
     return run(arguments.socket, arguments.data_dir, arguments.node)
 

@@ -1,6 +1,6 @@
 """A general-purpose anomaly detector for any single metric. It works online and in bounded memory.
 
-Each reading gets three surprises (see `raftchaos.analytics.anomalies.surprise`), one for each sense of "unusual":
+Each reading gets three surprises (see `raftchaos.analytics.anomalies.tail_score`), one for each sense of "unusual":
 
 - *season*: the reading is far from the median for this time of day, or of the week if that has predicted better. The
   last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large brief one.
@@ -21,8 +21,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.anomalies.memory import DAY, WEEK, SeasonalMedian, SortedWindow
-from raftchaos.analytics.anomalies.surprise import DEFAULT_HISTORY_SIZE, TailSurprise
+from raftchaos.analytics.anomalies.tail_score import DEFAULT_HISTORY_SIZE, TailSurprise
+from raftchaos.analytics.anomalies.windows import DAY, WEEK, SeasonalMedian, SortedWindow
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats
 
 ALARM_SCORE: Final = 0.5

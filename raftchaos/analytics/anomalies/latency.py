@@ -3,7 +3,7 @@
 The detector works on logarithms, because latency grows by factors. A minute's *residual* is its log latency minus the
 seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one, or
 the last hour during the first day. The means of the last 1, 3 and 10 residuals each get a surprise (see
-`raftchaos.analytics.anomalies.surprise`), and the largest one decides.
+`raftchaos.analytics.anomalies.tail_score`), and the largest one decides.
 
 Nothing is learned during an alarm, so a second incident is as surprising as the first. Once an alarm has lasted an
 hour, the detector starts to learn the new level as usual.
@@ -16,9 +16,9 @@ from collections import deque
 from statistics import median
 from typing import Final
 
-from raftchaos.analytics.anomalies.memory import DAY, SeasonalMedian
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
-from raftchaos.analytics.anomalies.surprise import TailSurprise
+from raftchaos.analytics.anomalies.tail_score import TailSurprise
+from raftchaos.analytics.anomalies.windows import DAY, SeasonalMedian
 from raftchaos.model.api.analytics import AnomalyType
 
 MINUTE: Final = 60.0

@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.dependence import estimate_autocorrelation, whiten
+from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 
 MAX_KNOTS: Final = 48  # the test describes a cycle by at most this many points: half-hours of a day
 

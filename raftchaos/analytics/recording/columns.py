@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from raftchaos.analytics.recording.cardinality import NO_NAME, NameTable
 from raftchaos.analytics.recording.histogram import Ints
-from raftchaos.analytics.recording.names import NO_NAME, NameTable
 from raftchaos.core.stats.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, TrafficBucket
 
 EVENTS = 0

@@ -6,7 +6,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.clock import Clock
 from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.records import formats

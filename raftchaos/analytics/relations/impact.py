@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.relations.measured import RequestSample, error_ratio_change, quantile_change
+from raftchaos.analytics.relations.samples import RequestSample, error_ratio_change, quantile_change
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate, Impact

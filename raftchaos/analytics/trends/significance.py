@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from raftchaos.analytics.series import Floats
-from raftchaos.analytics.trends.dependence import Autocorrelation, estimate_autocorrelation, whiten
+from raftchaos.analytics.trends.autocorrelation import Autocorrelation, estimate_autocorrelation, whiten
 
 
 @dataclass(frozen=True)

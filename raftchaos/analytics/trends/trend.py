@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, seasonal_means
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
-from raftchaos.analytics.trends.changes import change_points
-from raftchaos.analytics.trends.dependence import Autocorrelation
+from raftchaos.analytics.trends.autocorrelation import Autocorrelation
+from raftchaos.analytics.trends.changepoints import change_points
 from raftchaos.analytics.trends.seasons import without_season
 from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least_squares, mann_kendall
 from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection

@@ -19,7 +19,7 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.context import Context
 from raftchaos.errors import NotFound
-from raftchaos.http_server.shares import CpuBudget
+from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.report.html import SCRIPT_HASH, STYLE_HASH
 
 STATIC_DIRECTORY: Final = Path(__file__).parents[1] / "console" / "static"

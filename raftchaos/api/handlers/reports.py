@@ -35,7 +35,7 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.anomaly_merge import merge_anomalies
 from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.hints import RunCommand
-from raftchaos.http_server.shares import WORKER_THREAD_BUDGET
+from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.model.api.analytics import Anomalies, Anomaly
 from raftchaos.model.api.base import MissingNode
 from raftchaos.model.api.report import ReportedNode, TaskReport

@@ -21,7 +21,7 @@ from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, exposition
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
-from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.server import HttpServer
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from raftchaos import files
-from raftchaos.records import sealed
+from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_VOTE
 from raftchaos.records.record import Record, pack, unpack
 
@@ -46,7 +46,7 @@ class HardState(Record, frozen=True):
 
     def encode(self) -> bytes:
         """Return the content of a slot."""
-        return sealed.seal(RAFT_VOTE.header, pack(self)).ljust(SLOT_SIZE, b"\0")
+        return checksummed.seal(RAFT_VOTE.header, pack(self)).ljust(SLOT_SIZE, b"\0")
 
     @classmethod
     def decode(cls, slot: bytes) -> HardState:
@@ -57,7 +57,7 @@ class HardState(Record, frozen=True):
         """
         if not slot.startswith(RAFT_VOTE.header):
             raise ValueError(f"it does not begin with {RAFT_VOTE.header!r}")
-        for _, body in sealed.iter_records(slot[len(RAFT_VOTE.header) :], len(RAFT_VOTE.header)):
+        for _, body in checksummed.iter_records(slot[len(RAFT_VOTE.header) :], len(RAFT_VOTE.header)):
             return unpack(body, cls)
         raise ValueError("its record is incomplete")
 

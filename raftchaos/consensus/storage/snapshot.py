@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.consensus.entries import Configuration, LogEntry
-from raftchaos.records import sealed
+from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_SNAPSHOT
 from raftchaos.records.record import Record, pack, unpack
 
@@ -31,7 +31,7 @@ class Snapshot(Record, frozen=True):
 
     def encode(self) -> bytes:
         """Return the content of a snapshot file, with its format version and checksum."""
-        return sealed.seal(RAFT_SNAPSHOT.header, pack(self))
+        return checksummed.seal(RAFT_SNAPSHOT.header, pack(self))
 
     @classmethod
     def decode(cls, data: bytes) -> Snapshot:
@@ -40,4 +40,4 @@ class Snapshot(Record, frozen=True):
         Raises:
             ValueError: The data is damaged or has another format.
         """
-        return unpack(sealed.unseal(RAFT_SNAPSHOT.header, data), cls)
+        return unpack(checksummed.unseal(RAFT_SNAPSHOT.header, data), cls)

@@ -1,6 +1,6 @@
 """The durable journal: a write-ahead log with group commit, and the snapshot that it follows.
 
-The file `log` holds a header and then one checksummed record (`records.sealed`) for each batch of changes. One thread
+The file `log` holds a header and then one checksummed record (`records.checksummed`) for each batch of changes. One thread
 at a time writes and syncs a batch; entries that are added meanwhile form the next one, so the event loop never waits
 for the log. A *checkpoint* stores a new snapshot and replaces the log with the entries after it. Both files are written
 under other names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
@@ -23,7 +23,7 @@ from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.consensus.storage.sequence_marker import SequenceMarker
 from raftchaos.consensus.storage.snapshot import Snapshot
-from raftchaos.records import sealed
+from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_LOG, RAFT_SNAPSHOT
 from raftchaos.records.record import Record, pack, unpack
 
@@ -61,7 +61,7 @@ class Batch(Record, frozen=True):
 
 def encode_log(header: LogHeader, batch: Batch) -> bytes:
     """Return the content of a log file that holds one batch."""
-    return RAFT_LOG.header + sealed.encode_record(pack(header)) + sealed.encode_record(pack(batch))
+    return RAFT_LOG.header + checksummed.encode_record(pack(header)) + checksummed.encode_record(pack(batch))
 
 
 class _LogContent(NamedTuple):
@@ -85,7 +85,7 @@ def _read_log(path: Path) -> _LogContent:
 def _parse_log(data: bytes) -> _LogContent:
     if not data.startswith(RAFT_LOG.header):
         raise ValueError(f"it does not begin with {RAFT_LOG.header!r}")
-    records = list(sealed.iter_records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
+    records = list(checksummed.iter_records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
     if len(records) < 2:
         raise ValueError("its header or its first batch is missing")
     header = unpack(records[0][1], LogHeader)
@@ -300,7 +300,7 @@ class DurableJournal(MemoryJournal):
             later_entries = self.entries[self.snapshot_index + 1 - self.first_index :]
             log_content = encode_log(header, replace(batch, entries=later_entries))
             checkpoint = _Checkpoint(self.snapshot, log_content, self._checkpoint_required)
-        write = PendingWrite(self._sequence, sealed.encode_record(pack(batch)), checkpoint, self.last_index)
+        write = PendingWrite(self._sequence, checksummed.encode_record(pack(batch)), checkpoint, self.last_index)
         self.pending_write = write
         self._unwritten = []
         self._written_commit_index = self.commit_index

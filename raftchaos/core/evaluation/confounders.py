@@ -4,7 +4,7 @@ A breach with a confounder proves nothing about the service. The confounders are
 lost, drained or removed, or that never started its run; a target that was overloaded, unless the experiment itself
 stressed it; pods that became unready because a fault hit the kubelet's probes; and the faults of other tasks.
 
-A response that was late because the probing machine was busy never gets here, because `raftchaos.probes.serving`
+A response that was late because the probing machine was busy never gets here, because `raftchaos.probes.runner`
 already reports it as unknown.
 """
 

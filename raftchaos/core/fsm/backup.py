@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.records import formats, sealed
+from raftchaos.records import checksummed, formats
 from raftchaos.records.record import Count, Record, pack, unpack
 
 MAX_BACKUP_BYTES: Final = limits.MAX_SNAPSHOT_BYTES + 4 * 1024
@@ -31,7 +31,7 @@ class Backup(Record, frozen=True):
 
 def encode(backup: Backup) -> bytes:
     """Return the contents of the backup file."""
-    return sealed.seal(formats.BACKUP.header, pack(backup))
+    return checksummed.seal(formats.BACKUP.header, pack(backup))
 
 
 def decode(data: bytes, source: str = "the backup") -> Backup:
@@ -42,7 +42,7 @@ def decode(data: bytes, source: str = "the backup") -> Backup:
         ValueError: If the bytes are damaged or are not a backup.
     """
     formats.BACKUP.check_version(data, source)
-    body = sealed.unseal(formats.BACKUP.header, data)
+    body = checksummed.unseal(formats.BACKUP.header, data)
     try:
         return unpack(body, Backup)
     except ValueError as error:

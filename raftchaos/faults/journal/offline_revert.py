@@ -28,7 +28,7 @@ from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import LockTimeoutError, UndoJournal
 from raftchaos.hints import decode_hint, encode_hint
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 RETRY_TIMEOUT_SECONDS: Final = 10.0
 """How long failed reverts are retried."""
@@ -61,10 +61,10 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
         HostEnvironmentError: If the journal cannot be read.
     """
     arguments = ("--data-dir", str(data_dir.absolute()), "--patience", str(RETRY_TIMEOUT_SECONDS))
-    command = starting.python_command("-m", "raftchaos.faults.journal.offline_revert", *arguments)
-    worker = starting.start(
+    command = spawn.python_command("-m", "raftchaos.faults.journal.offline_revert", *arguments)
+    worker = spawn.start(
         command,
-        starting.inherited_environment(),
+        spawn.inherited_environment(),
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
         start_new_session=True,
@@ -85,7 +85,7 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
     return OfflineRevertResult(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
 
 
-def _read_last_report(worker: starting.Process) -> dict[str, Any]:
+def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
     """Return the worker's last report, once it has exited or has missed the deadline for its next one."""
     assert worker.stdout is not None
     report: dict[str, Any] = {"within": _STARTUP_TIMEOUT_SECONDS}

@@ -1,6 +1,6 @@
 """The records of the undo journal and their file format.
 
-A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.sealed`), each holding a MessagePack map.
+A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.checksummed`), each holding a MessagePack map.
 An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
 """
 
@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgpack
 
-from raftchaos.records import formats, sealed
+from raftchaos.records import checksummed, formats
 
 MAGIC: Final = formats.UNDO_JOURNAL.header
 
@@ -76,7 +76,7 @@ class JournalContents:
             self.records.copy(), self.end, self.unfinished.copy(), self.reverted.copy(), self.one_shot_confirmed.copy()
         )
         end = self.end
-        for end, body in sealed.iter_records(data, self.end):
+        for end, body in checksummed.iter_records(data, self.end):
             contents._apply_entry(msgpack.unpackb(body), end)
         return replace(contents, end=end)
 
@@ -145,4 +145,4 @@ def parse_journal(data: bytes, source: str = "the undo journal") -> JournalConte
 
 
 def _encode_entry(entry: dict[str, Any]) -> bytes:
-    return sealed.encode_record(msgpack.packb(entry))
+    return checksummed.encode_record(msgpack.packb(entry))

@@ -38,7 +38,7 @@ from raftchaos.faults.journal.records import (
     parse_journal,
 )
 from raftchaos.files import open_lock, sync_directory, write_synced
-from raftchaos.identity.private import check_directory_writers
+from raftchaos.identity.private_files import check_directory_writers
 
 MAX_DONE_RECORDS: Final = 200
 """The number of done records that a compaction keeps, because their effects may not be reported yet."""

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 T = TypeVar("T")
 
@@ -147,7 +147,7 @@ def enter(namespace: NetNamespace) -> None:
 
 def find_tool(name: str) -> str:
     """Return the path of a program. Raises `CommandError` if it is not installed."""
-    path = starting.find_program(name)
+    path = spawn.find_program(name)
     if path is None:
         raise CommandError(f"{name} is not installed")
     return path
@@ -155,7 +155,7 @@ def find_tool(name: str) -> str:
 
 def _run_command(argv: list[str], text: str, fds: Sequence[int]) -> str:
     try:
-        completed = starting.run(argv, timeout=COMMAND_TIMEOUT_SECONDS, text=text, fds=fds)
+        completed = spawn.run(argv, timeout=COMMAND_TIMEOUT_SECONDS, text=text, fds=fds)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CommandError(f"{Path(argv[0]).name} does not run: {error}") from None
     if completed.returncode != 0:

@@ -16,7 +16,7 @@ from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.stress import process_tree
 from raftchaos.model.faults.host.custom import FAULT, CustomParameters
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
 from raftchaos.threads import run_blocking
 
@@ -69,7 +69,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
         path = Path(step["folder"]) / "inject"
         environment = executables.environment(step, seed=seed, lease_end=repr(lease_end))
         try:
-            process = await starting.start_async(
+            process = await spawn.start_async(
                 [str(path)],
                 {**environment, process_tree.TOKEN_VARIABLE: step["token"]},
                 stdout=asyncio.subprocess.PIPE,
@@ -79,7 +79,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
             )
         except OSError as error:
             raise InjectionFailed(f"{path} cannot be started: {error.strerror}") from None
-        output_lines = (await starting.wait_for_output(process, _MAX_OUTPUT_BYTES)).strip().splitlines()
+        output_lines = (await spawn.wait_for_output(process, _MAX_OUTPUT_BYTES)).strip().splitlines()
         if process.returncode != 0:
             last_line = output_lines[-1] if output_lines else "no output"
             raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")

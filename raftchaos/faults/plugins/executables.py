@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.stress import process_tree
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
@@ -49,7 +49,7 @@ def list_plugins(directory: Path) -> list[str]:
 def environment(step: Mapping[str, Any], **extra: Any) -> dict[str, str]:
     """Return the environment for an executable. Each extra argument becomes a variable `RAFTCHAOS_<NAME>`."""
     return {
-        **starting.minimal_environment(),
+        **spawn.minimal_environment(),
         "RAFTCHAOS_KEY": str(step["key"]),
         "RAFTCHAOS_TARGET": str(step["target"]),
         "RAFTCHAOS_ARGUMENTS": json.dumps(step["parameters"].get("arguments", {}), sort_keys=True),
@@ -97,7 +97,7 @@ def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
     The output is buffered in memory, because the disk may be full.
     """
     with open(os.memfd_create("revert"), "w+b") as output:
-        process = starting.start(
+        process = spawn.start(
             [str(path)],
             variables,
             stdout=output,

@@ -23,7 +23,7 @@ from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime import capabilities
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.host.process_restart import FAULT, ProcessRestartParameters
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import plugin_executable
 
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
@@ -39,7 +39,7 @@ class _Restart:
 
     parameters: ProcessRestartParameters
     snapshot: ProcessSnapshot
-    command: starting.Process | None = None
+    command: spawn.Process | None = None
 
     def count_exited(self) -> int:
         """Return how many of the original processes have exited."""
@@ -106,12 +106,12 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         if exit_code:
             raise InjectionFailed(f"the restart ended with exit code {exit_code}", hint="try the command by hand")
 
-    def _start_command(self, command: list[str]) -> starting.Process:
+    def _start_command(self, command: list[str]) -> spawn.Process:
         """Start the command in its own session, so that the restart completes even if the peer is killed."""
         try:
-            return starting.start(
+            return spawn.start(
                 ["timeout", "--kill-after=5", f"{_COMMAND_TIMEOUT_SECONDS:g}", *command],
-                starting.minimal_environment(),
+                spawn.minimal_environment(),
                 stdout=DEVNULL,
                 stderr=DEVNULL,
                 start_new_session=True,
@@ -167,7 +167,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
             _reap_on_exit(restart.command)
 
 
-def _reap_on_exit(process: starting.Process) -> None:
+def _reap_on_exit(process: spawn.Process) -> None:
     """Have the event loop reap the process when it exits, so that it does not remain a zombie."""
     loop = asyncio.get_running_loop()
     pidfd = os.pidfd_open(process.pid)

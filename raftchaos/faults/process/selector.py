@@ -19,8 +19,8 @@ from raftchaos.files import read_regular_file
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.process_selector import ProcessSelection
 from raftchaos.model.state.resolved import Pod
-from raftchaos.patterns import matches_shell_pattern
-from raftchaos.subprocesses import starting
+from raftchaos.safe_regex import matches_shell_pattern
+from raftchaos.subprocesses import spawn
 
 _MAX_TARGET_LENGTH: Final = 2 * limits.MAX_NAME_LENGTH
 """The longest target name that the cluster accepts."""
@@ -146,7 +146,7 @@ def read_pid_file(path: str) -> int:
     if not words or not words[0].isdigit():
         raise Refused(f"the PID file {path} does not begin with a number", hint="name the file that its daemon writes")
     pid = int(words[0])
-    if starting.is_replaceable_by_others(Path(path)) and (user := _user_of(pid)) not in _possible_writers(path):
+    if spawn.is_replaceable_by_others(Path(path)) and (user := _user_of(pid)) not in _possible_writers(path):
         raise Refused(
             f"the PID file {path} names a process of the user {user}, and another user can change it",
             hint="name the process instead, or let only root change the file and the folders above it",

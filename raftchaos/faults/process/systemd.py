@@ -10,7 +10,7 @@ from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import ProcessStatus, iter_processes
 from raftchaos.hints import InspectWith
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 _SYSTEMCTL_TIMEOUT_SECONDS: Final = 5.0
 _PROPERTIES: Final = ("LoadState", "ControlGroup")
@@ -54,7 +54,7 @@ def is_in_cgroup(cgroup_text: str | None, cgroup: str) -> bool:
 def _unit_properties(unit: str) -> dict[str, str]:
     command = ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", unit]
     try:
-        completed = starting.run(command, timeout=_SYSTEMCTL_TIMEOUT_SECONDS)
+        completed = spawn.run(command, timeout=_SYSTEMCTL_TIMEOUT_SECONDS)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused(f"systemd did not respond to a query about {unit}: {error}") from None
     if completed.returncode != 0:

@@ -23,7 +23,7 @@ from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import SOCKET_NAME
 from raftchaos.files import is_locked, short_socket_path
 from raftchaos.records.wire import FrameDecoder, decode, encode
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 log = logging.getLogger(__name__)
 
@@ -38,10 +38,10 @@ _MAX_RESTART_DELAY_SECONDS: Final = 1.0
 
 def reaper_command(data_dir: Path) -> list[str]:
     """Return the command that starts a reaper, which finds the main process in the file `undo/main`."""
-    return starting.python_command("-m", "raftchaos.faults.reaper.main", "--data-dir", str(data_dir.absolute()))
+    return spawn.python_command("-m", "raftchaos.faults.reaper.main", "--data-dir", str(data_dir.absolute()))
 
 
-def start_reaper(data_dir: Path, lease_end: float = 0.0) -> starting.Process:
+def start_reaper(data_dir: Path, lease_end: float = 0.0) -> spawn.Process:
     """Start a reaper that watches this process, which must own the data directory.
 
     The reaper first reverts the faults that an earlier main process left active. It exits at once if another reaper is
@@ -52,7 +52,7 @@ def start_reaper(data_dir: Path, lease_end: float = 0.0) -> starting.Process:
     """
     main_options = ["--main-pid", str(os.getpid()), "--main-start", str(process_start_time(os.getpid()))]
     command = [*reaper_command(data_dir), *main_options, "--lease-end", repr(lease_end)]
-    return starting.start(command, starting.inherited_environment(), stdout=subprocess.DEVNULL, start_new_session=True)
+    return spawn.start(command, spawn.inherited_environment(), stdout=subprocess.DEVNULL, start_new_session=True)
 
 
 def restore_journal(data_dir: Path) -> None:
@@ -72,7 +72,7 @@ def start_reaper_for_dead_main(data_dir: Path) -> None:
     pid, start = read_pid_file(data_dir / "undo" / "main")
     if pid and not WatchedProcess(pid, start).alive():
         command = reaper_command(data_dir)
-        starting.start(command, starting.inherited_environment(), stdout=subprocess.DEVNULL, start_new_session=True)
+        spawn.start(command, spawn.inherited_environment(), stdout=subprocess.DEVNULL, start_new_session=True)
 
 
 def reaper_lock_path(data_dir: Path) -> Path:
@@ -143,7 +143,7 @@ class ReaperSupervisor:
         self._clock = clock
         self._on_change = on_change
         self._main_identity = (os.getpid(), process_start_time(os.getpid()))
-        self._child: starting.Process | None = None
+        self._child: spawn.Process | None = None
         self._connection: _ReaperConnection | None = None
         self._pid = 0
         self._requested_lease_end = 0.0

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.kubernetes import SERVICE_ACCOUNT
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0
 _CAPABILITY_BITS: Final = {"CAP_KILL": 5, "CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
@@ -64,7 +64,7 @@ def has_capability(name: str) -> bool:
 def try_command(*command: str) -> str | None:
     """Run a command, and return None if it succeeds, or else a message with its last line of output."""
     try:
-        completed = starting.run(command, timeout=CHECK_TIMEOUT_SECONDS)
+        completed = spawn.run(command, timeout=CHECK_TIMEOUT_SECONDS)
     except FileNotFoundError:
         return f"{command[0]} is not installed"
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -85,9 +85,7 @@ def _capability_check(name: str) -> Callable[[], str | None]:
 
 def _program_check(*names: str) -> Callable[[], str | None]:
     """Return a check that at least one of the programs is installed."""
-    return lambda: (
-        None if any(starting.find_program(name) for name in names) else f"{' or '.join(names)} is not installed"
-    )
+    return lambda: None if any(spawn.find_program(name) for name in names) else f"{' or '.join(names)} is not installed"
 
 
 def _check_nftables() -> str | None:

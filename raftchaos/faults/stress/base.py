@@ -25,7 +25,7 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
 from raftchaos.model.faults.base import FaultType, Parameters
 from raftchaos.model.state.resolved import Pod
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 from raftchaos.threads import run_blocking
 
 _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
@@ -43,7 +43,7 @@ class _StressorInjection:
     """The undo step that stops the stressor."""
     container_process: ProcessStatus | None = None
     """A process of the container in which the stressor runs, if the target is a pod."""
-    process: starting.Process | None = None
+    process: spawn.Process | None = None
     effect: dict[str, int] | None = None
     """The final counters, once the stressor has been stopped."""
 
@@ -146,14 +146,14 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         except OSError as error:
             raise InjectionFailed(f"the process of the load cannot be started: {error}") from None
 
-    def _start_worker(self, injection: _StressorInjection, config: dict[str, Any]) -> starting.Process:
+    def _start_worker(self, injection: _StressorInjection, config: dict[str, Any]) -> spawn.Process:
         """Start the worker and send it its configuration. Raises `OSError`.
 
         This must run in the event loop's thread, because the worker is killed when the thread that started it ends.
         """
-        process = starting.start(
-            starting.python_command("-m", _WORKER_MODULE),
-            starting.inherited_environment({process_tree.TOKEN_VARIABLE: injection.step["token"]}),
+        process = spawn.start(
+            spawn.python_command("-m", _WORKER_MODULE),
+            spawn.inherited_environment({process_tree.TOKEN_VARIABLE: injection.step["token"]}),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             start_new_session=True,
@@ -241,7 +241,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         return active
 
 
-async def _stop_gracefully(process: starting.Process) -> None:
+async def _stop_gracefully(process: spawn.Process) -> None:
     """Close a worker's input and wait briefly for it to exit."""
     assert process.stdin is not None
     with contextlib.suppress(OSError):
@@ -252,7 +252,7 @@ async def _stop_gracefully(process: starting.Process) -> None:
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def _send_line(process: starting.Process, line: str) -> None:
+def _send_line(process: spawn.Process, line: str) -> None:
     """Send a line to a worker. Failures are ignored, because a worker without new deadlines exits by itself."""
     assert process.stdin is not None
     with contextlib.suppress(OSError, ValueError):

@@ -16,7 +16,7 @@ from raftchaos.model.schema.base import Constraint, ErrorMessage, SpecModel, Val
 from raftchaos.model.schema.secrets import SECRET_OR_NAME, SECRET_URL
 from raftchaos.model.schema.values import HeaderValue, HttpToken
 from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Violation
-from raftchaos.patterns import validate_regex
+from raftchaos.safe_regex import validate_regex
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
 """A fraction strictly between 0 and 1."""

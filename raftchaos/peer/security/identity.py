@@ -28,8 +28,8 @@ from raftchaos.identity.certificates import (
     load_certificates,
     validity_of,
 )
-from raftchaos.identity.key_folder import Keystore
-from raftchaos.identity.private import check_private_file
+from raftchaos.identity.keystore import Keystore
+from raftchaos.identity.private_files import check_private_file
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.identity.tokens import JoinToken

@@ -22,7 +22,7 @@ from raftchaos.client.http import ConnectError, IncompleteResponseError, PeerCon
 from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_from_problem
 from raftchaos.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
 from raftchaos.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
-from raftchaos.identity.private import check_private_file
+from raftchaos.identity.private_files import check_private_file
 from raftchaos.identity.tls import explain_tls_error, peer_context
 from raftchaos.identity.tokens import JoinToken, parse_join_token
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody

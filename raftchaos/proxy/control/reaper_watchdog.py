@@ -15,7 +15,7 @@ from typing import Final
 from raftchaos import limits
 from raftchaos.files import is_locked
 from raftchaos.proxy.runtime.fault_table import FaultTable
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 _RESTART_INTERVAL_SECONDS: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
 
@@ -35,7 +35,7 @@ async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: P
 
     Starting a reaper is always safe, because a second one exits immediately.
     """
-    reaper: starting.Process | None = None
+    reaper: spawn.Process | None = None
     delay = limits.REAPER_POLL_INTERVAL
     while reaper is not None or await has_faults.wait():
         await asyncio.sleep(delay)
@@ -53,5 +53,5 @@ async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: P
         delay = _RESTART_INTERVAL_SECONDS
 
 
-def _start_reaper(command: Sequence[str]) -> starting.Process:
-    return starting.start(command, starting.inherited_environment(), start_new_session=True)
+def _start_reaper(command: Sequence[str]) -> spawn.Process:
+    return spawn.start(command, spawn.inherited_environment(), start_new_session=True)

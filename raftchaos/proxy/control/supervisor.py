@@ -32,14 +32,14 @@ from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosEr
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.stats.effects import Effects, merge_effects
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 from raftchaos.threads import shielded
 
 
 class ProxyProcessHandle:
     """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
 
-    def __init__(self, pid: int, popen: starting.Process | None) -> None:
+    def __init__(self, pid: int, popen: spawn.Process | None) -> None:
         """Open the process. `popen` is None if it was adopted. Raises ProcessLookupError if it does not exist."""
         self.pid = pid
         self._popen = popen
@@ -57,11 +57,11 @@ class ProxyProcessHandle:
         Raises:
             HostEnvironmentError: The process cannot be started.
         """
-        command = starting.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
+        command = spawn.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
         try:
             with open(log_path or os.devnull, "ab") as log_file:
-                popen = starting.start(
-                    command, starting.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
+                popen = spawn.start(
+                    command, spawn.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
                 )
         except OSError as error:
             raise HostEnvironmentError(f"the proxy process cannot be started: {error}") from None

@@ -24,7 +24,6 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
-from raftchaos.patterns import Glob
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
@@ -32,6 +31,7 @@ from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
+from raftchaos.safe_regex import Glob
 
 ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
 

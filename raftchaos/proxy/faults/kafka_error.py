@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
-from raftchaos.patterns import Glob
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.framing import Exchange
@@ -19,6 +18,7 @@ from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, Sc
 from raftchaos.proxy.protocols.kafka.filter import TOPIC_NAMES, KafkaToxic, RequestChange
 from raftchaos.proxy.protocols.kafka.messages import Api, DecodedMessage, RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.safe_regex import Glob
 
 _WRITE_APIS: Final = (kafka.PRODUCE,)
 _READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)

@@ -11,9 +11,9 @@ from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.model.faults.proxy.redis_error import RedisErrorParameters
-from raftchaos.patterns import Glob
 from raftchaos.proxy.faults.base import RefusingFault
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
+from raftchaos.safe_regex import Glob
 
 
 def _command_set(text: str) -> frozenset[str]:

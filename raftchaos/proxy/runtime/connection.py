@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from raftchaos import limits
-from raftchaos.identity.tls_services import UpstreamTls
 from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
+from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,
     UPSTREAM,

@@ -22,8 +22,8 @@ from raftchaos.address import format_address, parse_service
 from raftchaos.clock import Clock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
-from raftchaos.identity.tls_services import UpstreamTls
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
+from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.commands import Command

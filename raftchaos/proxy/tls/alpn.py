@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
-from raftchaos.identity.tls_services import UpstreamTls
+from raftchaos.identity.tls_upstream import UpstreamTls
 
 TlsConnector = Callable[[Callable[[], asyncio.Protocol], ssl.SSLContext], Awaitable[None]]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from raftchaos.analytics.analyst.desk import AnalystService
 from raftchaos.analytics.analyst.protocol import Query, QueryFailure, QueryResult
+from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.clock import Clock
 from raftchaos.errors import error_from_code
 from raftchaos.records.record import pack, unpack

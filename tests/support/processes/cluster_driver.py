@@ -17,8 +17,8 @@ from typing import Any
 import psutil
 
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.identity.local import find_socket, remove_stale_socket
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 

@@ -20,7 +20,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 
 LEASE_SECONDS = 60.0
 _run_numbers = itertools.count()

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import yaml
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import ApiError, wait_until
 
 ROOT: Final = Path(__file__).parents[3]

@@ -13,8 +13,8 @@ from aiohttp import web
 
 from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedProbe
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.serving import create_prober, run_probe_once
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.runner import create_prober, run_probe_once
 
 Responder = Callable[[dict[str, Any]], Awaitable[web.StreamResponse]]
 

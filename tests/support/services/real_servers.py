@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import wait_until
 
 

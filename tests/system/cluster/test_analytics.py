@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.clock import SystemClock
 from tests.support.processes.cluster_driver import (
     ApiError,

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement

@@ -15,7 +15,7 @@ import grpc
 import pytest
 
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
-from raftchaos.testing.exploring import ExplorationFailed, ProxyFaultFactory
+from raftchaos.testing.explore import ExplorationFailed, ProxyFaultFactory
 from tests.support.processes.http_traffic import Upstream
 from tests.support.services.real_servers import redis
 

@@ -20,7 +20,7 @@ import pytest
 from raftchaos import Client
 from raftchaos.errors import InjectionFailed, InvalidDocument, UsageError
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.subprocesses.launch import responds_ok
+from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.shared_peer import join_shared_peer
 from tests.support.processes.cluster_driver import wait_until

@@ -11,7 +11,7 @@ from typing import Any
 
 import psutil
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 # Whatever runs in the background of a shell ignores Ctrl-C, and so would its children.

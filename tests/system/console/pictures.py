@@ -16,7 +16,7 @@ from typing import Any
 from PIL import Image
 
 from raftchaos.client import Client
-from raftchaos.demo.stage import DemoProcesses
+from raftchaos.demo.processes import DemoProcesses
 from tests.support.processes.browser_driver import Browser, chromium
 
 IMAGES = Path(__file__).parents[3] / "docs" / "img"

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.clock import SystemClock
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster

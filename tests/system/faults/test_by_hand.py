@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 
 BOUND = limits.LEASE_SECONDS + limits.REVERT_BUDGET

@@ -21,7 +21,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos, UntouchedFault
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import real_servers

@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
 NAME = socket.gethostname()

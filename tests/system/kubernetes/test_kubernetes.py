@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.operator.deciding import FINALIZER, PAUSED_ANNOTATION, TASK_ANNOTATION
+from raftchaos.operator.reconcile import FINALIZER, PAUSED_ANNOTATION, TASK_ANNOTATION
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.api_server import CUSTOM_API_PATH, RESOURCES, granted_permissions, render_manifests
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource

@@ -6,7 +6,7 @@ from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.telemetry.catalogue.operator import METRICS
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import RESOURCES
@@ -102,4 +102,4 @@ def test_without_the_definition_of_scenarios_all_else_runs_and_it_is_said_once(w
         made = {key: definition["metadata"][key] for key in ("name",)}
         world.api.create({**definition, "metadata": made, "status": None})
     assert "slow-shop" in world.wait("unknown", "Refused", 60)["message"]
-    assert world.log.read_text().count(f"WARNING raftchaos.operator.troubles: default/unknown: {words}") == 1
+    assert world.log.read_text().count(f"WARNING raftchaos.operator.log_dedup: default/unknown: {words}") == 1

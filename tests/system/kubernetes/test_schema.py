@@ -11,7 +11,7 @@ from raftchaos.errors import InvalidDocument
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.spec.documents import ChaosOrchestration
 from raftchaos.operator.crds import build_crds
-from raftchaos.operator.registration import WEBHOOK_CONFIG_PATH
+from raftchaos.operator.webhook_config import WEBHOOK_CONFIG_PATH
 from tests.support.processes.cluster_driver import ApiError
 from tests.support.real_kubernetes.operator_driver import OperatorDriver, experiment_resource
 from tests.support.real_kubernetes.schema_bounds import BoundaryCase, boundary_cases

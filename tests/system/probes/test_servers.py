@@ -29,10 +29,10 @@ from raftchaos.model.probes.failures import (
     UnsupportedResultType,
 )
 from raftchaos.model.state.resolved import ResolvedProbe
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.serving import create_prober, run_probe_once
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.runner import create_prober, run_probe_once
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import nginx as nginx_server
 from tests.support.services.real_servers import running_server

@@ -19,7 +19,7 @@ import pytest
 from raftchaos.consensus import codec
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
-from raftchaos.identity.local import find_socket
+from raftchaos.identity.unix_socket import find_socket
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import LENGTH_PREFIX

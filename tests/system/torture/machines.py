@@ -17,7 +17,7 @@ import psutil
 
 from raftchaos import limits
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
-from raftchaos.records import sealed
+from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_LOG
 from tests.system.torture.asking import API_PORT, Answer, Login, ask
 from tests.system.torture.network import Network, pids_in, run
@@ -230,8 +230,8 @@ class Machine:
         """
         path = self.data / "raft" / "log"
         start = len(RAFT_LOG.header)
-        at, body = list(sealed.iter_records(path.read_bytes()[start:], start))[-1]
-        record = sealed.encode_record(body)
+        at, body = list(checksummed.iter_records(path.read_bytes()[start:], start))[-1]
+        record = checksummed.encode_record(body)
         torn = record[: max(1, min(len(record) - 1, int(len(record) * part)))]
         with path.open("r+b") as file:
             file.truncate(at)

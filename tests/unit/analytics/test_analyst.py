@@ -17,11 +17,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.desk import AnalystService
+from raftchaos.analytics.analyst.loop import encode_reply
 from raftchaos.analytics.analyst.niceness import NICENESS
-from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate, Query, QueryResult, TrafficUpdate
-from raftchaos.analytics.analyst.serving import encode_reply
+from raftchaos.analytics.analyst.service import AnalystService
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.analyst_report import AnalystReport

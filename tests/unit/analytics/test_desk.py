@@ -8,8 +8,8 @@ from pathlib import Path
 
 import numpy as np
 
-from raftchaos.analytics.analyst.desk import AnalystService
 from raftchaos.analytics.analyst.protocol import FaultUpdate
+from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.ports.analyst_report import FORECAST_METRICS, TOO_FEW_MINUTES
 from raftchaos.core.stats.histogram import LogHistogram

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector, DetectorConfig
-from raftchaos.analytics.anomalies.memory import DAY, SeasonalMedian, SortedWindow
-from raftchaos.analytics.anomalies.surprise import MAX_SURPRISE, TailSurprise
+from raftchaos.analytics.anomalies.tail_score import MAX_SURPRISE, TailSurprise
+from raftchaos.analytics.anomalies.windows import DAY, SeasonalMedian, SortedWindow
 
 STEP = 300.0
 

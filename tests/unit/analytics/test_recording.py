@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.analytics.recording import storage
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
 from raftchaos.analytics.recording.events import ChaosEvent
-from raftchaos.analytics.recording.readings import HostSampler
+from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket

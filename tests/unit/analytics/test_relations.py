@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.relations.impact import describe_effect, impact_by_control, impact_by_time
-from raftchaos.analytics.relations.measured import RequestSample, quantile_change
+from raftchaos.analytics.relations.samples import RequestSample, quantile_change
 from raftchaos.analytics.series import Series
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import CONTROL, SAMPLED, RequestGroup, TrafficBucket

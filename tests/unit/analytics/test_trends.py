@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.series import Series
-from raftchaos.analytics.trends.changes import change_points, robust_rho
-from raftchaos.analytics.trends.dependence import estimate_autocorrelation, whiten
+from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
+from raftchaos.analytics.trends.changepoints import change_points, robust_rho
 from raftchaos.analytics.trends.significance import least_squares, mann_kendall
 from raftchaos.analytics.trends.trend import MAX_POINTS, downsample, find_trend
 from tests.support.analytics.autoregressive_series import ar1

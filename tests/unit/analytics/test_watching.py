@@ -10,8 +10,8 @@ from raftchaos import limits
 from raftchaos.analytics.anomalies import cascade
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import CountDetector
-from raftchaos.analytics.recording.analytics import ChaosAnalytics
-from raftchaos.analytics.watching import IncidentDetector
+from raftchaos.analytics.incident_detector import IncidentDetector
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from tests.support.fakes.fake_clock import FakeClock
 
 START = 1_700_000_000 // 86_400 * 86_400

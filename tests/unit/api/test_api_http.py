@@ -19,7 +19,7 @@ from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES, Role
 from raftchaos.clock import SystemClock
 from raftchaos.errors import HostEnvironmentError, NoQuorum, error_classes_by_code, error_from_problem
-from raftchaos.http_server.port import aiohttp_logger
+from raftchaos.http_server.server import aiohttp_logger
 from tests.support.api.plain_http import API, assert_problem
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 

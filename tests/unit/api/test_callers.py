@@ -24,7 +24,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
 from raftchaos.errors import Forbidden, Refused, TooManyFailures, Unauthenticated, Unreachable, UsageError
 from raftchaos.http_client import http_session
-from raftchaos.http_server.shares import CpuBudget
+from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import client_context

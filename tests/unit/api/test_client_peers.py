@@ -177,7 +177,7 @@ def frozen() -> Iterator[str]:
 
 
 async def test_a_frozen_peer_is_passed_over(served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.client.calls.READ_TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr("raftchaos.client.base.READ_TIMEOUT_SECONDS", 0.1)
     async with insecure_client([frozen, *served.addresses]) as client:
         assert (await client.status()).name == "node-1"
 
@@ -193,7 +193,7 @@ async def test_a_frozen_peer_does_not_hold_up_a_halt(
 async def test_a_frozen_peer_does_not_hold_up_its_own_removal(
     served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.calls.READ_TIMEOUT_SECONDS", 1.0)
+    monkeypatch.setattr("raftchaos.client.base.READ_TIMEOUT_SECONDS", 1.0)
     async with (
         insecure_client([frozen, *served.addresses], timeout=60.0) as client,
         asyncio.timeout(20),

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from raftchaos import limits
-from raftchaos.http_server.reading import check_text
+from raftchaos.http_server.validator_pool import check_text
 from tests.support.api.plain_http import assert_problem
 
 API = "/api/v1"

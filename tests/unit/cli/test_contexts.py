@@ -13,7 +13,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.cli.exec import command as exec_command
 from raftchaos.errors import Unreachable
-from raftchaos.identity import local
+from raftchaos.identity import unix_socket
 
 HERE, THERE = DEFAULT_API, "node-1.example:7480"
 
@@ -23,9 +23,9 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
     """Somebody listens at the socket of the default address."""
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr(local, "_candidate_directories", lambda: [tmp_path / "run"])
+    monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: [tmp_path / "run"])
     with socket.socket(socket.AF_UNIX) as listening:
-        listening.bind(str(local.server_socket_path(HERE)))
+        listening.bind(str(unix_socket.server_socket_path(HERE)))
         listening.listen()
         yield listening
 
@@ -34,7 +34,7 @@ def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) ->
     write_context("default", Login([THERE], "rct_token", "its CA"))
     assert credentials_for(HERE) == ([HERE], None)
     own_peer.close()
-    local.remove_stale_socket(HERE)
+    unix_socket.remove_stale_socket(HERE)
     peers, credentials = credentials_for(HERE)
     assert peers == [THERE]
     assert credentials is not None
@@ -44,7 +44,7 @@ def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) ->
 def test_no_other_cluster_says_where_a_program_finds_its_services(own_peer: socket.socket) -> None:
     write_context("default", Login([THERE], "rct_token", "its CA"))
     own_peer.close()
-    local.remove_stale_socket(HERE)
+    unix_socket.remove_stale_socket(HERE)
     with pytest.raises(Unreachable, match=HERE):
         exec_command.main(["--peer", HERE, "true"], standalone_mode=False)
 

@@ -10,7 +10,7 @@ from raftchaos.api.views import proxy_view
 from raftchaos.cli import exec as program
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
-from raftchaos.subprocesses import elsewhere
+from raftchaos.subprocesses import host_override
 from tests.support.cli import CliResult
 
 
@@ -41,7 +41,7 @@ def test_hosts_are_found_at(
 ) -> None:
     become: list[object] = []
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own)])
-    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
     done = raftchaos("exec", "--", "true")
     assert (done.code == 0) is (found is not None)
     assert found is None or become[1] == found
@@ -51,7 +51,7 @@ def test_all_ports_of_a_host_are_at_one_address(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
-    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
     web = proxy("127.1.0.1:443", "https://api.pay.test", "PEM")
     for place, code in (("127.1.0.2", 2), ("127.1.0.1", 0)):
         found = [web, proxy(f"{place}:5432", "api.pay.test:5432")]
@@ -66,7 +66,7 @@ def test_no_host_is_found_where_a_stranger_says(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     become: list[object] = []
-    monkeypatch.setattr(elsewhere, "exec_with_overrides", lambda *given: become.extend(given))
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
     his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, called="his")
     found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: found)

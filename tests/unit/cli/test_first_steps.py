@@ -18,9 +18,9 @@ import yaml
 from raftchaos.cli import init_questions
 from raftchaos.config import peer_settings, read_config
 from raftchaos.files import open_lock
-from raftchaos.first_steps import peer
-from raftchaos.first_steps.dependencies import Socket
-from raftchaos.subprocesses.launch import free_port
+from raftchaos.onboarding import peer
+from raftchaos.onboarding.dependencies import Socket
+from raftchaos.subprocesses.local_peer import free_port
 from tests.support.cli import CliResult
 
 GIVEN = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
@@ -133,7 +133,7 @@ def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
 def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.client.ways.local_peer_addresses", list)  # those of other tests
+    monkeypatch.setattr("raftchaos.client.endpoints.local_peer_addresses", list)  # those of other tests
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
     assert raftchaos("init", *GIVEN).code == 0
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")

@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.subprocesses.launch import LoggedProcess, find_marked, free_port, kill_marked, new_mark, responds_ok
+from raftchaos.subprocesses.local_peer import LoggedProcess, find_marked, free_port, kill_marked, new_mark, responds_ok
 
 HELPER = "import time; time.sleep(600)"
 # a process that starts a helper in a session of its own, as a peer does, says so, and waits

@@ -6,7 +6,7 @@ import os
 import socket
 from pathlib import Path
 
-from raftchaos.first_steps.dependencies import (
+from raftchaos.onboarding.dependencies import (
     MAX_SUGGESTIONS,
     Dependency,
     Socket,
@@ -14,7 +14,7 @@ from raftchaos.first_steps.dependencies import (
     rank_dependencies,
     sockets,
 )
-from raftchaos.first_steps.experiments import parse_dependency
+from raftchaos.onboarding.experiments import parse_dependency
 
 SHOP, NGINX, PROXY, FIREFOX = 10, 11, 12, 13
 NAMES = {SHOP: "shop", NGINX: "nginx", FIREFOX: "firefox"}

@@ -7,7 +7,9 @@ import json
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.first_steps.experiments import (
+from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.schema.names import is_name
+from raftchaos.onboarding.experiments import (
     HealthCriteria,
     PlannedProxy,
     generate_experiments,
@@ -15,9 +17,7 @@ from raftchaos.first_steps.experiments import (
     parse_status,
     plan_proxies,
 )
-from raftchaos.first_steps.service import Service, container_address, local_address_for, parse_service_location
-from raftchaos.model.loader import load_documents, resolve
-from raftchaos.model.schema.names import is_name
+from raftchaos.onboarding.service import Service, container_address, local_address_for, parse_service_location
 
 
 @pytest.mark.parametrize(

@@ -15,14 +15,14 @@ from raftchaos import limits
 from raftchaos.client import Client, Credentials
 from raftchaos.clock import SystemClock
 from raftchaos.console.server import ConsoleServer
-from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server.server import HttpServer
 from raftchaos.operator.admission import AdmissionWebhook
-from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.authorization import ExperimentAuthorizer
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.port import serve_https
-from raftchaos.operator.registration import WebhookRegistrar
-from raftchaos.operator.rights import ExperimentAuthorizer
-from raftchaos.operator.troubles import DeduplicatingErrorLog
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.server import serve_https
+from raftchaos.operator.webhook_config import WebhookRegistrar
 from tests.support.api.secured_peer import secured_peer
 from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry

@@ -16,8 +16,8 @@ import uvloop
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.http_server import port as api_port
-from raftchaos.http_server.port import HttpServer
+from raftchaos.http_server import server as api_port
+from raftchaos.http_server.server import HttpServer
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts, client_context
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files

@@ -16,7 +16,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.planning import dry_run
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
-from raftchaos.http_server.reading import ValidatorPool, check_text
+from raftchaos.http_server.validator_pool import ValidatorPool, check_text
 from raftchaos.model.api.tasks import PreviewAnswer
 from raftchaos.model.faults.catalog import FAULTS
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step

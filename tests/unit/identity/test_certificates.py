@@ -23,7 +23,7 @@ from raftchaos.identity.certificates import (
     validity_of,
 )
 from raftchaos.identity.joining import fetch_pinned_ca
-from raftchaos.identity.key_folder import Keystore
+from raftchaos.identity.keystore import Keystore
 from raftchaos.identity.subjects import PEER, Subject, parse_subject_uri, peer_mismatch, subject_of
 from raftchaos.identity.tls import PeerTlsContexts, client_context, explain_tls_error, peer_context
 from tests.support.tls.cluster_certificates import CLUSTER, issue, peer_files

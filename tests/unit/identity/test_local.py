@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.identity import local, private
+from raftchaos.identity import private_files, unix_socket
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +20,7 @@ def folders(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Path]]:
     """Below a short path: that of a socket has 107 bytes at most, of which `tmp_path` takes too many."""
     with tempfile.TemporaryDirectory() as folder:
         found = [Path(folder, "run", "none", "raftchaos"), Path(folder, "raftchaos-1")]
-        monkeypatch.setattr(local, "_candidate_directories", lambda: found)
+        monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: found)
         yield found
 
 
@@ -33,115 +33,120 @@ def listening(path: Path) -> Iterator[None]:
 
 
 def test_both_sides_find_it(folders: list[Path]) -> None:
-    assert local.find_socket("127.0.0.1:7480") is None
-    path = local.server_socket_path("0.0.0.0:7480")
+    assert unix_socket.find_socket("127.0.0.1:7480") is None
+    path = unix_socket.server_socket_path("0.0.0.0:7480")
     with listening(path):
-        assert (local.find_peer_pid("127.0.0.1:7480"), local.find_peer_pid("127.0.0.1:7481")) == (os.getpid(), 0)
-        assert local.find_socket("127.0.0.1:7480") == path
-        assert local.find_socket("localhost:7480") == path
-        assert local.local_peer_addresses() == ["127.0.0.1:7480"]
-        assert local.find_socket("127.0.0.1:7481") is None
-        assert local.find_socket("127.0.0.2:7480") is None
-        assert local.find_socket("[::1]:7480") is None, "another peer may have that port"
+        assert (unix_socket.find_peer_pid("127.0.0.1:7480"), unix_socket.find_peer_pid("127.0.0.1:7481")) == (
+            os.getpid(),
+            0,
+        )
+        assert unix_socket.find_socket("127.0.0.1:7480") == path
+        assert unix_socket.find_socket("localhost:7480") == path
+        assert unix_socket.local_peer_addresses() == ["127.0.0.1:7480"]
+        assert unix_socket.find_socket("127.0.0.1:7481") is None
+        assert unix_socket.find_socket("127.0.0.2:7480") is None
+        assert unix_socket.find_socket("[::1]:7480") is None, "another peer may have that port"
         folders[1].chmod(0o777)  # others might have put something there
-        assert local.find_socket("127.0.0.1:7480") is None
+        assert unix_socket.find_socket("127.0.0.1:7480") is None
         with pytest.raises(HostEnvironmentError, match="other users can access"):
-            local.server_socket_path("127.0.0.1:7480")
+            unix_socket.server_socket_path("127.0.0.1:7480")
 
 
 def test_a_folder_that_was_made_by_hand_is_closed_to_others(folders: list[Path]) -> None:
     folders[1].mkdir(mode=0o755)
-    assert local.server_socket_path("127.0.0.1:7480").parent == folders[1]
+    assert unix_socket.server_socket_path("127.0.0.1:7480").parent == folders[1]
     assert folders[1].stat().st_mode & 0o777 == 0o700
 
 
 def test_an_address_means_another_peer_in_another_network_namespace(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path = local.server_socket_path("127.0.0.1:7480")
+    path = unix_socket.server_socket_path("127.0.0.1:7480")
     with listening(path):
-        monkeypatch.setattr(local, "_NETWORK_NAMESPACE", tmp_path)  # a file of another number
-        assert local.find_socket("127.0.0.1:7480") is None
-        assert local.server_socket_path("127.0.0.1:7480") != path
+        monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path)  # a file of another number
+        assert unix_socket.find_socket("127.0.0.1:7480") is None
+        assert unix_socket.server_socket_path("127.0.0.1:7480") != path
 
 
 def test_without_proc_there_is_no_local_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local, "_NETWORK_NAMESPACE", tmp_path / "none")
-    assert local.find_socket("127.0.0.1:7480") is None
+    monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path / "none")
+    assert unix_socket.find_socket("127.0.0.1:7480") is None
     with pytest.raises(HostEnvironmentError, match="network namespace"):
-        local.server_socket_path("127.0.0.1:7480")
+        unix_socket.server_socket_path("127.0.0.1:7480")
 
 
 def test_a_long_host_has_a_short_name() -> None:
-    path = local.server_socket_path(f"{'a' * 63}.{'b' * 63}.example:7480")
+    path = unix_socket.server_socket_path(f"{'a' * 63}.{'b' * 63}.example:7480")
     assert len(path.name) < 60
-    assert path != local.server_socket_path(f"{'a' * 63}.{'b' * 63}.example:7481")
-    assert local.server_socket_path("[::1]:7480").name.startswith("::1-7480.")
+    assert path != unix_socket.server_socket_path(f"{'a' * 63}.{'b' * 63}.example:7481")
+    assert unix_socket.server_socket_path("[::1]:7480").name.startswith("::1-7480.")
 
 
 def test_root_finds_the_socket_of_a_service_and_of_nobody_else(
     folders: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path = local.server_socket_path("127.0.0.1:7480")
-    monkeypatch.setattr(local, "_SERVICE_DIRECTORY", folders[1])
+    path = unix_socket.server_socket_path("127.0.0.1:7480")
+    monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[1])
     with listening(path):
         owner = folders[1].stat().st_uid
         for user in (owner + 1, 0):
-            monkeypatch.setattr(local.os, "geteuid", lambda user=user: user)
-            found = local.find_socket("127.0.0.1:7480")
+            monkeypatch.setattr(unix_socket.os, "geteuid", lambda user=user: user)
+            found = unix_socket.find_socket("127.0.0.1:7480")
             assert (found == path) is (user == 0)
-        monkeypatch.setattr(local, "_SERVICE_DIRECTORY", folders[0])
-        assert (local.find_socket("127.0.0.1:7480") == path) is (owner == 0)
+        monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[0])
+        assert (unix_socket.find_socket("127.0.0.1:7480") == path) is (owner == 0)
 
 
 def test_a_socket_that_a_killed_peer_has_left_is_nobodys(tmp_path: Path) -> None:
-    path = local.server_socket_path("127.0.0.1:7480")
+    path = unix_socket.server_socket_path("127.0.0.1:7480")
     with listening(path):
-        local.remove_stale_socket("127.0.0.1:7480")
-        assert local.find_socket("127.0.0.1:7480") == path, "it lives"
+        unix_socket.remove_stale_socket("127.0.0.1:7480")
+        assert unix_socket.find_socket("127.0.0.1:7480") == path, "it lives"
     assert path.is_socket()
-    assert local.find_socket("127.0.0.1:7480") is None
+    assert unix_socket.find_socket("127.0.0.1:7480") is None
     with listening(tmp_path / "new"):
-        local.publish_socket(tmp_path / "new", path)
-        assert local.find_socket("127.0.0.1:7480") == path
-    local.remove_stale_socket("127.0.0.1:7480")
+        unix_socket.publish_socket(tmp_path / "new", path)
+        assert unix_socket.find_socket("127.0.0.1:7480") == path
+    unix_socket.remove_stale_socket("127.0.0.1:7480")
     assert not path.exists()
 
 
 def test_a_start_removes_what_killed_peers_have_left(tmp_path: Path) -> None:
-    default, killed, living, new = (local.server_socket_path(f"127.0.0.1:{port}") for port in (7480, 7482, 7484, 7486))
+    default, killed, living, new = (
+        unix_socket.server_socket_path(f"127.0.0.1:{port}") for port in (7480, 7482, 7484, 7486)
+    )
     for place in (default, killed):
         with listening(tmp_path / "old"):
-            local.publish_socket(tmp_path / "old", place)
+            unix_socket.publish_socket(tmp_path / "old", place)
     with listening(tmp_path / "1"), listening(tmp_path / "2"):
-        local.publish_socket(tmp_path / "1", living)
-        local.publish_socket(tmp_path / "2", new)
+        unix_socket.publish_socket(tmp_path / "1", living)
+        unix_socket.publish_socket(tmp_path / "2", new)
         left = {file.name for file in default.parent.iterdir()}
         assert left == {default.name, living.name, new.name, "127.0.0.1-7484.sock", "127.0.0.1-7486.sock"}
-        assert local.find_socket("127.0.0.1:7484") == living
-        assert local.was_killed("127.0.0.1:7480"), "who names no peer means this one"
+        assert unix_socket.find_socket("127.0.0.1:7484") == living
+        assert unix_socket.was_killed("127.0.0.1:7480"), "who names no peer means this one"
 
 
 def test_a_short_name_leads_to_the_first_peer_of_an_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    first = local.server_socket_path("127.0.0.1:7480")
-    monkeypatch.setattr(local, "_NETWORK_NAMESPACE", tmp_path)
-    second, short = local.server_socket_path("127.0.0.1:7480"), first.with_name("127.0.0.1-7480.sock")
+    first = unix_socket.server_socket_path("127.0.0.1:7480")
+    monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path)
+    second, short = unix_socket.server_socket_path("127.0.0.1:7480"), first.with_name("127.0.0.1-7480.sock")
     with listening(tmp_path / "1"), listening(tmp_path / "2"):
-        local.publish_socket(tmp_path / "1", first)
-        local.publish_socket(tmp_path / "2", second)
+        unix_socket.publish_socket(tmp_path / "1", first)
+        unix_socket.publish_socket(tmp_path / "2", second)
         assert short.samefile(first)
-        local.unpublish_socket(first)
+        unix_socket.unpublish_socket(first)
         assert short.samefile(second), "the peer that stays is found"
-        local.unpublish_socket(second)
+        unix_socket.unpublish_socket(second)
         assert not short.is_symlink()
 
 
 def test_the_socket_of_a_living_peer_is_never_taken_over(tmp_path: Path) -> None:
-    path = local.server_socket_path("node-1:7480")
+    path = unix_socket.server_socket_path("node-1:7480")
     with listening(path), listening(tmp_path / "new"):
         before = path.stat().st_ino
         with pytest.raises(HostEnvironmentError, match="another peer listens"):
-            local.publish_socket(tmp_path / "new", path)
+            unix_socket.publish_socket(tmp_path / "new", path)
         assert path.stat().st_ino == before
 
 
@@ -153,7 +158,7 @@ def test_a_peer_that_takes_no_more_connections_now_still_listens(tmp_path: Path)
             waiting.setblocking(False)
             if waiting.connect_ex(str(tmp_path / "busy")):
                 break
-        assert local.is_listening(tmp_path / "busy")
+        assert unix_socket.is_listening(tmp_path / "busy")
 
 
 @pytest.mark.parametrize(("mode", "good"), [(0o400, True), (0o440, True), (0o444, False), (0o420, False)])
@@ -165,9 +170,9 @@ def test_a_group_may_read_the_secret_that_root_gives_to_another_user(
     if file.stat().st_uid != 0:
         pytest.skip("only root can make a file of root")
     file.chmod(mode)
-    monkeypatch.setattr(private.os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(private_files.os, "geteuid", lambda: 1000)
     with contextlib.nullcontext() if good else pytest.raises(HostEnvironmentError, match="others may read"):
-        private.check_private_file(file)
+        private_files.check_private_file(file)
 
 
 def test_a_group_may_not_read_ones_own_secret(tmp_path: Path) -> None:
@@ -175,4 +180,4 @@ def test_a_group_may_not_read_ones_own_secret(tmp_path: Path) -> None:
     file.write_text("secret")
     file.chmod(0o440)
     with pytest.raises(HostEnvironmentError, match="others may read"):
-        private.check_private_file(file)
+        private_files.check_private_file(file)

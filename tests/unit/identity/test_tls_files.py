@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.identity.tls_services import check_upstream_tls_files
 from raftchaos.identity.tls_termination import check_certificate
+from raftchaos.identity.tls_upstream import check_upstream_tls_files
 
 
 def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from raftchaos.imports.importing import ImportResult, import_text
+from raftchaos.importers.dispatch import ImportResult, import_text
 from raftchaos.model.loader import load_documents
 
 

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.imports import chaos_mesh
-from raftchaos.imports.chaos_machines import translate_cpu_stressor
-from raftchaos.imports.importing import import_text
-from raftchaos.imports.never_matters import IgnoredField
+from raftchaos.importers import chaos_mesh
+from raftchaos.importers.chaos_mesh_physical import translate_cpu_stressor
+from raftchaos.importers.dispatch import import_text
+from raftchaos.importers.ignored_fields import IgnoredField
 from raftchaos.model.schema.errors import ROOT_PATH_TEXT, Path, format_path
 
 _FOLDER = File(__file__).with_name("schemas")

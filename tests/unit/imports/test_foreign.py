@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.imports.importing import import_text
-from raftchaos.imports.units import normalize_cron, parse_seconds, parse_size
+from raftchaos.importers.dispatch import import_text
+from raftchaos.importers.units import normalize_cron, parse_seconds, parse_size
 from tests.unit.imports.import_helpers import import_and_validate
 
 

@@ -17,7 +17,7 @@ from raftchaos.core.fsm.commands import Command, Halt, NoticesDelivered, Registe
 from raftchaos.core.fsm.dedup import RequestIdGenerator
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.model.notifiers import WEBHOOK, NotifierSettings
-from raftchaos.notifiers.courier import NoticeDispatcher
+from raftchaos.notifiers.dispatcher import NoticeDispatcher
 from raftchaos.notifiers.notifier import Notifier
 from raftchaos.telemetry.counts import PeerCounters
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica

@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.schema.errors import Origin, Problems
-from raftchaos.operator.bounds import OperatorPolicy, risk_warnings
+from raftchaos.operator.policy import OperatorPolicy, risk_warnings
 
 
 @pytest.mark.parametrize("namespace", ["shop", "{{ spared }}", "{{ 'sh' ~ 'op' }}"])

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.operator.deciding import (
+from raftchaos.operator.reconcile import (
     FINALIZER,
     START_DEADLINE_SECONDS,
     TASK_ANNOTATION,

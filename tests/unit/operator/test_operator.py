@@ -18,14 +18,14 @@ from raftchaos.kubernetes import Json
 from raftchaos.model.api.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.model.api.tasks import Tasks
 from raftchaos.model.state.statuses import ConcurrencyPolicy
-from raftchaos.operator.bounds import OperatorPolicy
-from raftchaos.operator.deciding import FINALIZER, TASK_ANNOTATION, ExperimentResource
-from raftchaos.operator.kubernetes import ApiServerClient
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.controller import ExperimentController
+from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
-from raftchaos.operator.operator import ExperimentController
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.reconcile import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.schedules import ScheduleReconciler
-from raftchaos.operator.troubles import DeduplicatingErrorLog
-from raftchaos.operator.watching import ExperimentInformer
 from tests.support.waiting import until
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"

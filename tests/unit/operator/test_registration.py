@@ -12,8 +12,8 @@ import pytest
 from raftchaos.errors import ApiServerFailed, HostEnvironmentError
 from raftchaos.identity.certificates import create_server_certificate, load_certificates
 from raftchaos.kubernetes import Json
-from raftchaos.operator.registration import WebhookRegistrar
-from raftchaos.operator.troubles import DeduplicatingErrorLog
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
+from raftchaos.operator.webhook_config import WebhookRegistrar
 from tests.support.webhook_registry import FakeWebhookRegistry
 
 DAY = 24 * 3600.0

@@ -13,11 +13,10 @@ from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, Json
 from raftchaos.operator.admission import AdmissionWebhook
-from raftchaos.operator.applied_by import APPLIED_BY_ANNOTATION
-from raftchaos.operator.bounds import OperatorPolicy
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import APPLIED_BY_ANNOTATION, ExperimentAuthorizer
 from raftchaos.operator.documents import to_document
-from raftchaos.operator.kubernetes import ApiServerClient
-from raftchaos.operator.rights import ExperimentAuthorizer
+from raftchaos.operator.policy import OperatorPolicy
 
 KEY = "k" * 43
 ANN, BOB = ({"username": name, "groups": ["people"]} for name in ("ann", "bob"))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.process import AnalystProcess
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.analytics.analyst.process import AnalystProcess
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FaultUpdate
+from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import REQUEST, TrafficBucket
 from raftchaos.model.state.events import Event, EventType

@@ -13,7 +13,7 @@ import yaml
 
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.identity.key_folder import Keystore
+from raftchaos.identity.keystore import Keystore
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 

@@ -43,17 +43,17 @@ from raftchaos.model.probes.failures import (
 from raftchaos.model.probes.http import BodyExpected, HttpExpected
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected
-from raftchaos.probes.answers import HttpResponse
-from raftchaos.probes.asking import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.http import check_latency, check_response, number_at
 from raftchaos.probes.kubernetes import KubernetesProber
-from raftchaos.probes.means import DirectAccess
-from raftchaos.probes.monitoring import (
+from raftchaos.probes.prometheus import (
     check_values,
     evaluate_alertmanager_alerts,
     find_firing_alert,
     parse_query_values,
 )
+from raftchaos.probes.response import HttpResponse
 
 
 def http(status: int = 200, body: str = "", *, whole: bool = True, **headers: str) -> HttpResponse:

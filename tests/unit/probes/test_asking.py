@@ -54,11 +54,11 @@ from raftchaos.model.probes.failures import (
     UnsupportedProbe,
 )
 from raftchaos.model.state.resolved import ResolvedProbe
-from raftchaos.probes import local, powers, reaching
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.reaching import ServiceClient
-from raftchaos.probes.serving import PROBERS, ProbeRunner, create_prober, run_probe_once
+from raftchaos.probes import local, privileged_ops, service_client
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.runner import PROBERS, ProbeRunner, create_prober, run_probe_once
+from raftchaos.probes.service_client import ServiceClient
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 
@@ -126,7 +126,7 @@ async def test_no_answer_is_the_service_s_fault_but_not_that_of_the_monitoring()
 
 async def test_a_proxy_that_accepts_for_a_service_that_is_down_is_no_service(monkeypatch: pytest.MonkeyPatch) -> None:
     """It closes what it has accepted; a service waits for a request, or speaks first."""
-    monkeypatch.setattr(reaching, "_EARLY_CLOSE_SECONDS", 20.0)
+    monkeypatch.setattr(service_client, "_EARLY_CLOSE_SECONDS", 20.0)
 
     async def hang_up(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.close()
@@ -353,7 +353,12 @@ async def test_files(public: Path) -> None:
 
 async def test_a_look_that_does_not_end_proves_nothing(monkeypatch: pytest.MonkeyPatch, public: Path) -> None:
     go = threading.Event()
-    blocking = (powers, "count"), (local, "public_file"), (powers, "pods_with"), (powers, "with_secrets")
+    blocking = (
+        (privileged_ops, "count"),
+        (local, "public_file"),
+        (privileged_ops, "pods_with"),
+        (privileged_ops, "with_secrets"),
+    )
     for where, name in blocking:
         monkeypatch.setattr(where, name, lambda *_: go.wait())
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "::1")
@@ -503,4 +508,4 @@ def test_every_type_of_probe_is_registered() -> None:
     declared = {file.name for file in iter_modules(probes.__path__)} - {"base"}
     assert declared == set(probes.PROBES), "name it in ProbeName (raftchaos/model/probes/__init__.py)"
     of_main = {"traffic", "health"}
-    assert declared - of_main == PROBERS.keys(), "name it in QUESTIONS (raftchaos/probes/serving.py)"
+    assert declared - of_main == PROBERS.keys(), "name it in QUESTIONS (raftchaos/probes/runner.py)"

@@ -20,12 +20,12 @@ from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
 from raftchaos.model.spec.write_audit import WriteAuditSpec, protocol_of
 from raftchaos.model.state.resolved import ResolvedLoad
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.ledgers import kafka, keeping
-from raftchaos.probes.ledgers.store import StoreResponseError
-from raftchaos.probes.loads import LoadRunner
-from raftchaos.probes.means import DirectAccess
-from raftchaos.probes.messages import LoadAssignment
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import LoadAssignment
+from raftchaos.probes.load_runner import LoadRunner
+from raftchaos.probes.write_audit import kafka, recorder
+from raftchaos.probes.write_audit.store import StoreResponseError
 from tests.support.documents import resolve_experiment
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.waiting import until
@@ -56,7 +56,7 @@ class Orders:
 
 @pytest.fixture
 async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
-    monkeypatch.setattr(keeping, "_REREAD_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(recorder, "_REREAD_INTERVAL_SECONDS", 0.01)
     orders, app = Orders(), web.Application()
     app.router.add_post("/orders", orders.post)
     app.router.add_get("/{path}", orders.get)
@@ -159,7 +159,7 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
         load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60)
-        store = keeping._STORE_TYPES[protocol_of(url)](url, load, "book", DirectAccess(ProbePolicy()))
+        store = recorder._STORE_TYPES[protocol_of(url)](url, load, "book", DirectAccess(ProbePolicy()))
         tracemalloc.start()
         try:
             with contextlib.suppress(StoreResponseError):
@@ -186,7 +186,7 @@ async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) 
     async with await asyncio.start_server(brief, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
         load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
-        ledger = keeping.WriteAuditRecorder(
+        ledger = recorder.WriteAuditRecorder(
             WriteAuditRequest(load, 1, False, 20.0), DirectAccess(ProbePolicy()), lambda: True
         )
         _, failure = await ledger.write()

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.opening import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
-from raftchaos.subprocesses import starting
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
+from raftchaos.subprocesses import spawn
 from tests.support.tls.server_certificates import write_certificate
 
 EXCHANGE = 2  # RENAME_EXCHANGE
@@ -144,8 +144,8 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
     """The kernel sends from the first one then."""
     code = """if True:
         import socket
-        from raftchaos.probes.asking import Allowed
-        from raftchaos.probes.opening import Closed, connecting
+        from raftchaos.probes.base import Allowed
+        from raftchaos.probes.unprivileged_ops import Closed, connecting
         with socket.create_server(("", 7480)):
             for host in ("192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"):
                 connecting(host, 7480, Allowed()).close()
@@ -161,8 +161,8 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
 def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
     code = """if True:
         import socket
-        from raftchaos.probes.asking import Allowed
-        from raftchaos.probes.opening import Closed, connecting
+        from raftchaos.probes.base import Allowed
+        from raftchaos.probes.unprivileged_ops import Closed, connecting
         with socket.create_server(("", 7480)):
             connecting("169.254.169.254", 7480, Allowed(link_local=True)).close()
             try:
@@ -184,9 +184,9 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
             "-ec",
             f'ip link set lo up; {added}exec "$@"',
             "sh",
-            *starting.python_command("-c", code),
+            *spawn.python_command("-c", code),
         ],
-        env=starting.inherited_environment(),
+        env=spawn.inherited_environment(),
         capture_output=True,
         text=True,
         timeout=60,

@@ -8,10 +8,10 @@ import contextlib
 import pytest
 
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.ledgers.postgresql import PostgreSqlStore
-from raftchaos.probes.ledgers.store import StoreResponseError
-from raftchaos.probes.means import DirectAccess
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.write_audit.postgresql import PostgreSqlStore
+from raftchaos.probes.write_audit.store import StoreResponseError
 
 AUTHENTICATION_OK = 0
 SASL_START = 10

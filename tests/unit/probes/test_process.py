@@ -20,9 +20,9 @@ from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.failures import FileUnreadable, HelperFailed, SecretUnavailable
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.messages import ProbeResult
-from raftchaos.probes.process import LoadProcess, ProbeProcess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 

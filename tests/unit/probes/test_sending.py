@@ -30,11 +30,11 @@ from raftchaos.model.probes.failures import (
     TooManyOpenRequests,
 )
 from raftchaos.model.state.resolved import ResolvedLoad
-from raftchaos.probes.asking import ProbePolicy
-from raftchaos.probes.loads import LoadRunner
-from raftchaos.probes.means import DirectAccess
-from raftchaos.probes.messages import LoadAssignment
-from raftchaos.probes.sending import LoadGenerator, RequestResult
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import LoadAssignment
+from raftchaos.probes.load_generator import LoadGenerator, RequestResult
+from raftchaos.probes.load_runner import LoadRunner
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.waiting import until
 

@@ -20,7 +20,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
 from raftchaos.faults.journal.plan import UndoPass
-from raftchaos.identity.local import is_listening
+from raftchaos.identity.unix_socket import is_listening
 from raftchaos.proxy.control import protocol as control_protocol
 from raftchaos.proxy.control.server import open_control_socket
 from raftchaos.proxy.control.supervisor import ProxySupervisor

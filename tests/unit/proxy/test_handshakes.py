@@ -21,7 +21,7 @@ from raftchaos import limits
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.identity.stand_in import ensure_host_certificates
+from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.tls.pinning import PinningDetector
 from tests.support.proxy_loop import run_in_proxy_loop

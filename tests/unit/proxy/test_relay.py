@@ -19,7 +19,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.data_plane import DataPlane
-from raftchaos.subprocesses.starting import new_event_loop
+from raftchaos.subprocesses.spawn import new_event_loop
 from tests.support.proxy.process_driver import echo
 from tests.support.waiting import finish_closing_after, until
 

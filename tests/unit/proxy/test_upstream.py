@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftchaos.proxy.runtime.upstream import connect
-from raftchaos.subprocesses.starting import new_event_loop
+from raftchaos.subprocesses.spawn import new_event_loop
 from tests.support.waiting import finish_closing_after
 
 

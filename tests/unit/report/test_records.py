@@ -18,7 +18,7 @@ from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.failures import UnexpectedStatus
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.report.words import phase_cells
+from raftchaos.report.text import phase_cells
 from tests.support.probe_results import RESOLVER_DOWN
 from tests.support.report import experiment_reports
 from tests.support.report.experiment_reports import START_MS

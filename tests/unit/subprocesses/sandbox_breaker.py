@@ -20,7 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypedDict
 
-from raftchaos.subprocesses import sandbox, system_calls
+from raftchaos.subprocesses import sandbox, seccomp
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
@@ -109,7 +109,7 @@ def attempts(options: AttackOptions) -> dict[str, Callable[[], Any]]:
 
 def unexpected_syscalls() -> list[int]:
     """Return the numbers of the system calls that are available although they are not allowed."""
-    allowed = {numbers[ARCHITECTURE_INDEX] for numbers in system_calls.ALLOWED_SYSCALLS.values()}
+    allowed = {numbers[ARCHITECTURE_INDEX] for numbers in seccomp.ALLOWED_SYSCALLS.values()}
     return [
         number
         for number in range(1_024)
@@ -128,7 +128,7 @@ def main(options: AttackOptions) -> None:
         os.setresuid(*[options["user"]] * 3)
     operations = attempts(options)
     if options["without"] == "system_calls":
-        system_calls.install_filter = lambda: None
+        seccomp.install_filter = lambda: None
     if options["without"] == "landlock":
         sandbox._apply_landlock = lambda: None
     missing = {layer: reason for layer, reason in (sandbox.drop_privileges() | sandbox.seal()).items() if reason}

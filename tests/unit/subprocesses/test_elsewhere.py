@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.subprocesses.elsewhere import _extend_java_keystore, _override_hosts
+from raftchaos.subprocesses.host_override import _extend_java_keystore, _override_hosts
 
 
 def test_only_the_named_hosts_move() -> None:

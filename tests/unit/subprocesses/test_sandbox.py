@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.subprocesses import sandbox, starting
+from raftchaos.subprocesses import sandbox, spawn
 from tests.unit.subprocesses import sandbox_breaker
 from tests.unit.subprocesses.sandbox_breaker import AttackOptions
 
@@ -45,8 +45,8 @@ def tries(told: AttackOptions) -> dict[str, Any]:
     for place in (folder, folder / "secret"):
         os.chown(place, told["user"], told["user"])
     done = subprocess.run(
-        starting.python_command("-m", sandbox_breaker.__name__, json.dumps(told)),
-        env=starting.inherited_environment(),
+        spawn.python_command("-m", sandbox_breaker.__name__, json.dumps(told)),
+        env=spawn.inherited_environment(),
         capture_output=True,
         timeout=60,
         check=False,
@@ -87,9 +87,9 @@ def test_where_a_container_takes_the_capabilities_of_root_that_is_told() -> None
         "setpriv",
         "--bounding-set=-all",
         "--inh-caps=-all",
-        *starting.python_command("-m", "raftchaos.subprocesses.sandbox"),
+        *spawn.python_command("-m", "raftchaos.subprocesses.sandbox"),
     ]
-    done = subprocess.run(command, env=starting.sandbox_environment(), capture_output=True, timeout=60, check=True)
+    done = subprocess.run(command, env=spawn.sandbox_environment(), capture_output=True, timeout=60, check=True)
     missing = {wall: why for wall, why in json.loads(done.stdout).items() if why}
     assert missing == {"a user of their own": "the peer lacks CAP_KILL, CAP_SETGID, CAP_SETUID"}
 

@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 import raftchaos
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 TELL = "import copy, os, raftchaos; print(copy.__file__, raftchaos.__file__, os.getcwd(), os.environ.get('RC_CASE'))"
 
 
 def said(*words: str, **options: Any) -> list[str]:
     """What a process of our own says."""
-    process = starting.start(
-        starting.python_command(*words), starting.inherited_environment(), stdout=subprocess.PIPE, **options
+    process = spawn.start(
+        spawn.python_command(*words), spawn.inherited_environment(), stdout=subprocess.PIPE, **options
     )
     return process.communicate(timeout=60)[0].decode().split()
 
@@ -72,20 +72,20 @@ def test_the_command_takes_nothing_from_the_current_folder(theirs: Path, places:
 def test_programs_are_taken_from_where_nobody_else_can_put_one(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     own = str(theirs / "nft")
     monkeypatch.setenv("PATH", f"{theirs}:/usr/bin")
-    assert starting.find_program("nft") == own, "whoever starts a peer may name a place of his own"
+    assert spawn.find_program("nft") == own, "whoever starts a peer may name a place of his own"
     for path in ("", ".", ":/usr/bin", f"{theirs.name}:/usr/bin"):
         monkeypatch.setenv("PATH", path)
-        assert starting.find_program("nft") != own
+        assert spawn.find_program("nft") != own
     monkeypatch.setenv("PATH", f"{theirs}:/usr/bin")
     for mode in (0o777, 0o1777):  # the second one is that of /tmp
         theirs.chmod(mode)
-        starting.trusted_directories.cache_clear()
-        assert starting.find_program("nft") != own
-        assert str(theirs) not in starting.minimal_environment()["PATH"]
+        spawn.trusted_directories.cache_clear()
+        assert spawn.find_program("nft") != own
+        assert str(theirs) not in spawn.minimal_environment()["PATH"]
     theirs.chmod(0o755)
-    starting.trusted_directories.cache_clear()
+    spawn.trusted_directories.cache_clear()
     (theirs / "nft").chmod(0o777)
-    assert starting.find_program("nft") != own
+    assert spawn.find_program("nft") != own
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -93,10 +93,10 @@ def test_a_folder_of_another_user_is_no_place_of_programs(theirs: Path, monkeypa
     (theirs / "bin").mkdir()
     (theirs / "bin" / "nft").symlink_to(theirs / "nft")
     monkeypatch.setenv("PATH", str(theirs / "bin"))
-    assert starting.find_program("nft") == str(theirs / "bin" / "nft")
+    assert spawn.find_program("nft") == str(theirs / "bin" / "nft")
     os.chown(theirs, 65534, 65534)
-    starting.trusted_directories.cache_clear()
-    assert starting.find_program("nft") != str(theirs / "bin" / "nft"), (
+    spawn.trusted_directories.cache_clear()
+    assert spawn.find_program("nft") != str(theirs / "bin" / "nft"), (
         "its owner can put another folder in the place of bin"
     )
 
@@ -108,10 +108,10 @@ def test_a_link_of_another_user_is_no_place_of_programs(theirs: Path, monkeypatc
     (theirs / "home").mkdir()
     (theirs / "home" / "bin").symlink_to(theirs / "good")
     monkeypatch.setenv("PATH", str(theirs / "home" / "bin"))
-    assert starting.find_program("nft") == str(theirs / "home" / "bin" / "nft"), "a link of our own is one"
+    assert spawn.find_program("nft") == str(theirs / "home" / "bin" / "nft"), "a link of our own is one"
     os.chown(theirs / "home", 65534, 65534)
-    starting.trusted_directories.cache_clear()
-    assert starting.find_program("nft") != str(theirs / "home" / "bin" / "nft"), (
+    spawn.trusted_directories.cache_clear()
+    assert spawn.find_program("nft") != str(theirs / "home" / "bin" / "nft"), (
         "its owner can let the link lead elsewhere"
     )
 
@@ -119,13 +119,13 @@ def test_a_link_of_another_user_is_no_place_of_programs(theirs: Path, monkeypatc
 def test_a_link_that_leads_nowhere_keeps_nothing_from_starting(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (theirs / "loop").symlink_to("loop")
     monkeypatch.setenv("PATH", f"{theirs / 'loop'}:/proc/1/root:/usr/bin:/bin")
-    assert starting.run(["true"], timeout=10).returncode == 0
+    assert spawn.run(["true"], timeout=10).returncode == 0
 
 
 def test_programs_of_others_are_told_little(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("RAFTCHAOS_TOKEN", "RAFTCHAOS_LOAD", "AWS_SECRET_ACCESS_KEY", "LD_PRELOAD", "PYTHONPATH"):
         monkeypatch.setenv(name, "")
-    told = starting.minimal_environment({"MORE": "1"})
+    told = spawn.minimal_environment({"MORE": "1"})
     assert "RAFTCHAOS_LOAD" in told, "by its mark it is found again"
     assert told["MORE"] == "1"
     assert not told.keys() & {"RAFTCHAOS_TOKEN", "AWS_SECRET_ACCESS_KEY", "LD_PRELOAD", "PYTHONPATH"}
@@ -133,7 +133,7 @@ def test_programs_of_others_are_told_little(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_program_that_is_not_there_is_said_to_be_missing() -> None:
     with pytest.raises(FileNotFoundError, match="not installed"):
-        starting.run(["no-such-program"], timeout=1)
+        spawn.run(["no-such-program"], timeout=1)
 
 
 GIVEN = """

@@ -21,7 +21,7 @@ from typing import Any, Final
 from raftchaos.faults.stress import process_tree
 from raftchaos.faults.stress.stressors import StressorError
 from raftchaos.faults.stress.stressors.workers import die_with_parent
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 _CLOCK_SYMBOLS: Final = tuple(
     f"\0{name}\0".encode() for name in ("clock_gettime", "gettimeofday", "time", "timespec_get", "ftime")
@@ -83,15 +83,15 @@ class FaketimeStressor:
         self._command = [str(word) for word in parameters["command"]]
         self._offset_seconds = float(parameters["offsetSeconds"])
         self._library = str(parameters["library"])
-        self._process: starting.Process | None = None
+        self._process: spawn.Process | None = None
         self._affected_pids: set[int] = set()
 
     def start(self) -> None:
         """Start the command, and wait briefly until it has loaded the library or has exited."""
         parent = os.getpid()
-        self._process = starting.start(
+        self._process = spawn.start(
             self._command,
-            starting.minimal_environment(self._environment()),
+            spawn.minimal_environment(self._environment()),
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             process_group=0,

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftchaos.faults.stress.stressors import StressorError
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 _PR_SET_PDEATHSIG: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -75,9 +75,9 @@ class StressNg:
     def __init__(self, arguments: Sequence[str]) -> None:
         """Start stress-ng so that it dies with this process. Raises `OSError`."""
         parent = os.getpid()
-        self._process = starting.start(
+        self._process = spawn.start(
             ["stress-ng", "--quiet", *arguments],
-            starting.minimal_environment(),
+            spawn.minimal_environment(),
             stdout=subprocess.DEVNULL,
             preexec_fn=lambda: die_with_parent(parent),
         )
@@ -102,7 +102,7 @@ class SubprocessStressor:
 
     def start_subprocesses(self, arguments: Sequence[str], tasks: Sequence[Callable[[], None]]) -> None:
         """Start stress-ng with `arguments` if it is installed, or else fork one process per task."""
-        if starting.find_program("stress-ng") is not None:
+        if spawn.find_program("stress-ng") is not None:
             self._subprocesses = StressNg(arguments)
             return
         self._subprocesses = workers = ForkedProcesses()

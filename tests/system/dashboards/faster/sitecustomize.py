@@ -33,10 +33,11 @@ def hasten() -> None:
 
     raftchaos.clock.SystemClock = FasterClock  # type: ignore[assignment, misc]
 
-    from raftchaos.analytics.analyst import desk, protocol, serving
-    from raftchaos.analytics.recording import analytics, spans
-    from raftchaos.analytics.recording.analytics import ChaosAnalytics
+    from raftchaos.analytics.analyst import loop, protocol, service
+    from raftchaos.analytics.recording import store as recording_store
+    from raftchaos.analytics.recording import uptime
     from raftchaos.analytics.recording.faults import KnownFault
+    from raftchaos.analytics.recording.store import ChaosAnalytics
 
     def then(time: float) -> float:
         return wall + SPEED * (time - wall)
@@ -70,14 +71,14 @@ def hasten() -> None:
 
     ChaosAnalytics.record_reading = kept  # type: ignore[method-assign]
 
-    take = desk.AnalystService.handle_message
-    desk.AnalystService.handle_message = lambda self, message: take(self, translated(message))  # type: ignore[method-assign]
-    spans.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]  # a cell is as late as ever, and that is minutes here
-    analytics.MAX_DELAY_SECONDS = spans.MAX_DELAY_SECONDS  # type: ignore[misc]
-    serving.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
-    serving.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]  # a reading in each of its minutes
-    desk.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
-    desk.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
+    take = service.AnalystService.handle_message
+    service.AnalystService.handle_message = lambda self, message: take(self, translated(message))  # type: ignore[method-assign]
+    uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]  # a cell is as late as ever, and that is minutes here
+    recording_store.MAX_DELAY_SECONDS = uptime.MAX_DELAY_SECONDS  # type: ignore[misc]
+    loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
+    loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]  # a reading in each of its minutes
+    service.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
+    service.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
 
 
 if "raftchaos.analytics.analyst" in sys.orig_argv:

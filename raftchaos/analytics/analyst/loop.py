@@ -1,0 +1,75 @@
+"""The main loop of the analyst process: it handles messages, samples the host and sends a report every second."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import select
+import socket
+from pathlib import Path
+from typing import Final
+
+from raftchaos import limits, logs
+from raftchaos.analytics.analyst.protocol import FROM_MAIN, FromMain, QueryFailure, QueryResult
+from raftchaos.analytics.analyst.service import AnalystService
+from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.clock import Clock, SystemClock
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.records.frames import encode_frame, frame_receiver
+from raftchaos.records.wire import FrameError
+
+log = logging.getLogger("raftchaos.analytics")
+
+TICK_INTERVAL_SECONDS: Final = 1.0
+HOST_SAMPLE_INTERVAL_SECONDS: Final = 10.0
+
+
+def run(socket_number: int, data_dir: Path, node: str) -> int:
+    """Serve the main process on this socket until it disconnects, save the recording, and return the exit code."""
+    logs.set_up_child("analyst")
+    clock = SystemClock()
+    try:
+        service = AnalystService(data_dir, node, clock)
+        with socket.socket(fileno=socket_number) as sock:
+            try:
+                serve(service, sock, clock, HostSampler(data_dir))
+            except FrameError as error:
+                log.error("the analyst ends and will be replaced: %s", error)
+        service.save()
+    except RaftchaosError as error:
+        log.error("%s", error)
+        return error.spec.exit_code
+    return 0
+
+
+def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: HostSampler) -> None:
+    """Handle messages and run the periodic work until the connection ends."""
+
+    def on_message(message: FromMain) -> None:
+        if (reply := service.handle_message(message)) is not None:
+            sock.sendall(encode_reply(reply))
+
+    on_data = frame_receiver(FROM_MAIN, on_message, limits.MAX_ANALYST_MESSAGE_BYTES)
+    last_tick = last_sample = clock.boot()
+    with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
+        while True:
+            if select.select([sock], [], [], max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot()))[0]:
+                data = sock.recv(65_536)
+                if not data:
+                    return
+                on_data(data)
+            if clock.boot() >= last_sample + HOST_SAMPLE_INTERVAL_SECONDS:
+                last_sample = clock.boot()
+                service.sample_host(sampler)
+            if clock.boot() >= last_tick + TICK_INTERVAL_SECONDS:
+                sock.sendall(encode_frame(service.tick()))
+                last_tick = clock.boot()
+
+
+def encode_reply(reply: QueryResult | QueryFailure) -> bytes:
+    """Encode a reply, or a failure in its place if it exceeds the message size limit."""
+    data = encode_frame(reply)
+    if len(data) <= limits.MAX_ANALYST_MESSAGE_BYTES:
+        return data
+    message = f"found a response of {len(data)} bytes, expected a shorter range or longer steps"
+    return encode_frame(QueryFailure(reply.number, UsageError.spec.code, message))

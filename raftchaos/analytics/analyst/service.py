@@ -1,0 +1,227 @@
+"""The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from statistics import median
+from typing import Any, Final
+
+import msgspec
+
+from raftchaos import limits
+from raftchaos.analytics.analyst.protocol import (
+    ClusterEvent,
+    FaultUpdate,
+    FromMain,
+    Query,
+    QueryFailure,
+    QueryResult,
+    TrafficUpdate,
+)
+from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.recording import storage
+from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.clock import Clock
+from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.errors import NotFound, RaftchaosError
+from raftchaos.model.api.analytics import (
+    AnalyticsResponse,
+    Anomalies,
+    Anomaly,
+    DecompositionAnswer,
+    ForecastAnswer,
+    ImpactAnswer,
+    Insights,
+    Metrics,
+    SeriesAnswer,
+    TrendAnswer,
+)
+
+log = logging.getLogger("raftchaos.analytics")
+
+SAVE_INTERVAL_SECONDS: Final = 60.0
+FORECAST_INTERVAL_SECONDS: Final = 300.0
+CLOCK_JUMP_SECONDS: Final = 60.0
+"""The clock is checked at least once per second, so a larger difference between two checks means that it jumped."""
+_MAX_REPORTED_ANOMALIES: Final = 20
+_FORECAST_ERROR_WINDOW: Final = 20
+"""The reported forecast error is the median over this many of the newest insights."""
+SEVERITY_LABELS: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
+"""The lowest severity of each label, in descending order."""
+
+
+class AnalystService:
+    """The state and message handlers of one peer's analyst. All methods must be called from the same thread."""
+
+    def __init__(self, folder: Path, node: str, clock: Clock) -> None:
+        """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
+        self._folder = folder
+        self._clock = clock
+        self._analytics = storage.load(folder, clock)
+        self._engine = AdvancedAnalyticsEngine(self._analytics, node)
+        self._node = node
+        self._started_at = self._last_wall_time = clock.wall()
+        self._saved_at = self._forecast_at = clock.boot()
+        self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
+        self._anomaly_counts: Counter[tuple[str, str, bool]] = Counter()
+        self._predictions = 0
+        self._components: dict[str, LatestComponents] = {}
+        self._report = AnalystReport()
+        # Milliseconds from a fault's start to the anomaly that it explains.
+        self._detection_delays = LogHistogram()
+        engine = self._engine
+        analytics = self._analytics
+        envelope = self._envelope
+        self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
+            "anomalies": lambda since: Anomalies(
+                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.start_time, **envelope()
+            ),
+            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **envelope()),
+            "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **envelope()),
+            "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **envelope()),
+            "decomposition": lambda **arguments: DecompositionAnswer(
+                decomposition=engine.decompose(**arguments), **envelope()
+            ),
+            "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **envelope()),
+            "insights": lambda: Insights(insights=tuple(engine.insights()), **envelope()),
+            "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **envelope()),
+        }
+
+    def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | None:
+        """Handle a message from the main process, and return the reply if it is a query.
+
+        Invalid data is logged and ignored.
+        """
+        self._detect_clock_jump()
+        try:
+            match message:
+                case TrafficUpdate():
+                    bucket = TrafficBucket.decode(message.bucket)
+                    self._analytics.record_bucket(bucket, self._node)
+                    if not message.from_load:
+                        self._analytics.record_reading(bucket.at, oldest_request_seconds=bucket.waiting.oldest)
+                        self._engine.control_groups.add(bucket)
+                case ClusterEvent():
+                    self._analytics.record_event(message.kind, at=message.at, node=message.node, error=message.error)
+                case FaultUpdate(complete=True):
+                    self._analytics.faults.set_active(message.faults, self._analytics.present)
+                case FaultUpdate():
+                    self._engine.know_faults(message.faults)
+                case Query():
+                    return self._run_query(message)
+        except RaftchaosError as error:
+            log.warning("the analyst got an invalid message: %s", error)
+        return None
+
+    def sample_host(self, sampler: HostSampler) -> None:
+        """Record the host's current resource usage."""
+        self._analytics.record_reading(self._clock.wall(), **sampler.read())
+
+    def tick(self) -> AnalystReport:
+        """Analyze completed minutes, save and forecast if it is time to, and return the current report."""
+        self._detect_clock_jump()
+        now = self._clock.boot()
+        if now - self._saved_at >= SAVE_INTERVAL_SECONDS:
+            self.save()
+        try:
+            self._report = self._analyze(now)
+        except Exception:  # A bug in one analysis must not stop the recording.
+            log.exception("the finished minutes could not be analysed")
+        return self._report
+
+    def save(self) -> None:
+        """Write the recording. A failure, such as a full disk, is logged, and the next save tries again."""
+        self._saved_at = self._clock.boot()
+        try:
+            storage.save(self._analytics, self._folder)
+        except RaftchaosError as error:
+            log.error("the recording is not saved: %s", error)
+
+    # ---- Internals
+
+    def _envelope(self) -> dict[str, Any]:
+        """Return the fields that every answer shares; see `AnalyticsResponse`."""
+        return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
+
+    def _run_query(self, query: Query) -> QueryResult | QueryFailure | None:
+        """Run a query, or return None if its deadline has passed.
+
+        Running expired queries would make all the queries behind them late as well.
+        """
+        number = query.number
+        operation = query.operation
+        if self._clock.boot() > query.deadline:
+            return None
+        try:
+            if operation not in self._query_handlers:
+                raise NotFound(f"found the query {operation!r:.40}, expected one of {', '.join(self._query_handlers)}")
+            response = self._query_handlers[operation](**query.fields)
+            return QueryResult(number, msgspec.json.encode(response))
+        except RaftchaosError as error:
+            return QueryFailure(number, error.spec.code, error.message, str(error.hint))
+        except Exception as error:  # A bug in one analysis must not stop the recording.
+            log.exception("the query %r failed", operation)
+            return QueryFailure(number, "internal", f"{operation} failed: {error!r}")
+
+    def _analyze(self, now: float) -> AnalystReport:
+        anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
+        self._count_new_anomalies(anomalies)
+        if now - self._forecast_at >= FORECAST_INTERVAL_SECONDS:
+            self._forecast_at = now
+            self._predictions += len(self._engine.generate_insights())
+            self._components = self._engine.latest_components()
+        unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
+        insights = self._engine.insights()
+        errors = [insight.error_ratio for insight in insights if insight.error_ratio is not None]
+        return AnalystReport(
+            anomalies=tuple((*key, count) for key, count in sorted(self._anomaly_counts.items())),
+            max_severity=self._engine.max_severity(),
+            max_unexpected_severity=self._engine.max_severity(expected=False),
+            analyzed_until=self._engine.analyzed_until,
+            unexplained_incidents=tuple(
+                (anomaly.opened_at, f"{anomaly.type} of {anomaly.metric}")
+                for anomaly in unexplained[:_MAX_REPORTED_ANOMALIES]
+            ),
+            usual_latency_ms=self._engine.usual_latency(),
+            predictions=self._predictions,
+            forecast_error=median(errors[:_FORECAST_ERROR_WINDOW] or [math.nan]),
+            forecast_coverage=sum(error <= 1 for error in errors) / len(errors) if errors else math.nan,
+            due_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is not None},
+            pending_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is None},
+            components=self._components,
+            forecast_failures=self._engine.failure_counts,
+            dropped_events=self._analytics.dropped,
+            detection_delays=self._detection_delays.pack(),
+        )
+
+    def _detect_clock_jump(self) -> None:
+        """Mark a gap in the recording if the clock was set or the host was suspended.
+
+        The skipped time must count as unknown, not as a period without events.
+        """
+        wall = self._clock.wall()
+        if abs(wall - self._last_wall_time) > CLOCK_JUMP_SECONDS:
+            self._analytics.mark_gap()
+        self._last_wall_time = wall
+
+    def _count_new_anomalies(self, anomalies: list[Anomaly]) -> None:
+        """Count each incident once, with the severity that it had when it first appeared.
+
+        Incidents from before this process started were counted by its predecessor.
+        """
+        already_counted = self._counted_ids
+        self._counted_ids = {anomaly.id for anomaly in anomalies}
+        for anomaly in anomalies:
+            if anomaly.id in already_counted or anomaly.opened_at < self._started_at - limits.MAX_EVENT_CLOCK_SKEW:
+                continue
+            severity = next(name for threshold, name in SEVERITY_LABELS if anomaly.severity >= threshold)
+            self._anomaly_counts[(str(anomaly.type), severity, anomaly.expected)] += 1
+            starts = [fault.start for fault in self._analytics.faults if fault.id in anomaly.explained_by]
+            if starts:
+                self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(starts)))

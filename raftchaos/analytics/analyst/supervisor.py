@@ -1,0 +1,140 @@
+"""The main process's supervisor of the analyst: it starts the analyst on first use and restarts it if it exits."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+from raftchaos import limits
+from raftchaos.analytics.analyst.niceness import set_priority
+from raftchaos.analytics.analyst.protocol import TO_MAIN, FromMain, Query, QueryResult, ToMain
+from raftchaos.clock import Clock
+from raftchaos.core.fsm.callers import caller_key, caller_queue_class
+from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.errors import AnalystUnavailable, TooLarge, error_from_code
+from raftchaos.http_server.fair_queue import SlotPool
+from raftchaos.records.frames import encode_frame, frame_receiver
+from raftchaos.subprocesses import spawn
+from raftchaos.subprocesses.child import ChildProcess
+
+_THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
+
+
+class AnalystProcess(ChildProcess):
+    """Sends data and queries to the analyst process.
+
+    Only queries wait for the analyst. After a restart, the analyst loads the recording as of its last save.
+    """
+
+    def __init__(self, data_dir: Path, node: str, clock: Clock) -> None:
+        command = spawn.python_command("-m", "raftchaos.analytics.analyst", "--data-dir", str(data_dir.absolute()))
+        super().__init__(
+            "analyst",
+            [*command, "--node", node],
+            max_queued=limits.MAX_ANALYST_QUEUE,
+            environment=spawn.inherited_environment(dict.fromkeys(_THREAD_LIMIT_VARIABLES, "1")),
+        )
+        self._clock = clock
+        self._pending_queries: dict[int, asyncio.Future[bytes]] = {}
+        self._last_query_number = 0
+        self._query_slots = SlotPool()
+        self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self.report = AnalystReport()
+        """The analyst's latest report, or an empty one while the analyst is not running."""
+
+    # ---- Interface for other components
+
+    @property
+    def is_started(self) -> bool:
+        """Whether the analyst is running or about to start."""
+        return self._should_run.is_set()
+
+    def request_report(self) -> AnalystReport:
+        """Return `report`, and start the analyst if it is not running."""
+        self._should_run.set()
+        return self.report
+
+    def send(self, message: FromMain, *, start: bool = True) -> None:
+        """Queue a message without waiting.
+
+        With `start=False`, a stopped analyst is not started. It receives the message when it starts for another reason.
+        """
+        self._enqueue(encode_frame(message))
+        if start:
+            self._should_run.set()
+
+    async def query(self, what: str, *, timeout: float = limits.ANALYST_QUERY_TIMEOUT, **fields: Any) -> bytes:
+        """Run a query and return its result as JSON (see `AnalystServices`).
+
+        The analyst gets only one query per caller at a time.
+
+        Raises:
+            AnalystUnavailable: No reply arrived within `timeout` seconds.
+            TooLarge: The query exceeds the message size limit, for example with the data of many peers.
+        """
+        caller_lock = self._caller_locks.setdefault(caller_key(), asyncio.Lock())
+        query = self._run_query(caller_lock, what, timeout, fields)
+        return await self._query_slots.run(limits.MAX_ANALYST_QUERIES, caller_queue_class(), query)
+
+    async def _run_query(
+        self, caller_lock: asyncio.Lock, operation: str, timeout: float, fields: dict[str, Any]
+    ) -> bytes:
+        self._last_query_number += 1
+        number = self._last_query_number
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        data = encode_frame(Query(number, self._clock.boot() + timeout, operation, fields))
+        if len(data) > limits.MAX_ANALYST_MESSAGE_BYTES:
+            raise TooLarge(f"{operation!r} is too large: found {len(data)} bytes", hint="request a shorter time range")
+        try:
+            async with asyncio.timeout(timeout), caller_lock:
+                self._pending_queries[number] = future
+                self._enqueue(data)
+                self._should_run.set()
+                self._update_priority()
+                return await future
+        except TimeoutError:
+            raise AnalystUnavailable(
+                f"the analyst process did not respond to {operation!r} within {timeout:g} s"
+            ) from None
+        finally:
+            self._pending_queries.pop(number, None)
+            self._update_priority()
+
+    def _update_priority(self) -> None:
+        """Give the analyst low priority, except while a query is pending."""
+        if self.pid is not None:
+            set_priority(self.pid, low=not self._pending_queries)
+
+    # ---- Lifecycle
+
+    def _timeouts(self) -> tuple[int, float]:
+        return limits.ANALYST_SILENCE_TIMEOUT, limits.ANALYST_EXIT_TIMEOUT
+
+    def _create_receiver(self) -> Callable[[bytes], None]:
+        return frame_receiver(TO_MAIN, self._on_message, limits.MAX_ANALYST_MESSAGE_BYTES)
+
+    def _on_tick(self) -> None:
+        if self._pending_queries:
+            self._update_priority()  # A newly started analyst lowers its own priority.
+
+    def _on_message(self, message: ToMain) -> None:
+        if isinstance(message, AnalystReport):
+            self.report = message
+            return
+        future = self._pending_queries.get(message.number)
+        if future is None or future.done():
+            return
+        if isinstance(message, QueryResult):
+            future.set_result(message.body)
+        else:
+            future.set_exception(error_from_code(message.code, message.message, hint=message.hint))
+
+    def _on_process_lost(self, reason: str) -> None:
+        """Discard the analyst's last report, and fail all pending queries."""
+        self.report = AnalystReport()
+        for future in self._pending_queries.values():
+            if not future.done():
+                future.set_exception(AnalystUnavailable(f"the analyst process is gone: {reason}"))

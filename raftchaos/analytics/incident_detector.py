@@ -1,0 +1,178 @@
+"""Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+import numpy as np
+
+from raftchaos import limits
+from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import CountDetector
+from raftchaos.analytics.anomalies.errors import ErrorRateDetector
+from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
+from raftchaos.analytics.anomalies.incidents import IncidentTracker
+from raftchaos.analytics.anomalies.latency import LatencyDetector
+from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
+from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.series import Floats
+from raftchaos.core.ports.analyst_report import EXHAUSTIBLE_RESOURCES
+from raftchaos.model.api.analytics import Anomaly
+
+MINUTE: Final = 60
+CASCADE_STEP_SECONDS: Final = 10
+HOUR: Final = 3600
+MAX_BACKLOG_SECONDS: Final = 2 * 86_400
+"""Minutes are stored for only this long, so older ones are skipped."""
+REQUEST_EVENTS_METRIC: Final = "events.request"
+RESOURCE_LIMITS: Final = dict.fromkeys(EXHAUSTIBLE_RESOURCES, 100.0)
+"""The limit of each resource that can run out."""
+
+
+class IncidentDetector:
+    """Online anomaly detection for one recording. Each minute is analyzed once, without waiting for later data.
+
+    The following are monitored:
+
+    - the number of events, in total and by type, for spikes and unexpected quiet;
+    - the 95th percentile of latency and the error ratio, overall and for each of the busiest endpoints;
+    - the host's resources;
+    - the spread of errors from one endpoint to another.
+
+    The cluster's own events (`CLUSTER_EVENT_METRICS`) are excluded, because starting an experiment is not a spike.
+    """
+
+    def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
+        self._analytics = analytics
+        self.node = node
+        self._analyzed_until_by_step: dict[int, float] = {}
+        self._count_detectors: dict[str, CountDetector] = {}
+        self._latency_detectors: dict[str, LatencyDetector] = {}
+        self._error_detectors: dict[str, ErrorRateDetector] = {}
+        self._resource_detectors = {
+            metric: ExhaustionDetector(metric, limit) for metric, limit in RESOURCE_LIMITS.items()
+        }
+        self._cascade_detector = CascadeDetector("error_ratio", CASCADE_STEP_SECONDS)
+        self.incidents = IncidentTracker()
+
+    def advance(self) -> list[Anomaly]:
+        """Analyze the steps that have completed since the last call, and return the incidents that changed."""
+        changed: dict[str, Anomaly] = {}
+        present = self._analytics.present
+        # The clock was set back.
+        if any(until > present + limits.MAX_EVENT_CLOCK_SKEW for until in self._analyzed_until_by_step.values()):
+            self._analyzed_until_by_step = {
+                step: math.floor(present / step) * step for step in self._analyzed_until_by_step
+            }
+            changed.update({incident.id: incident for incident in self.incidents.on_clock_set_back(present)})
+        changed.update({incident.id: incident for incident in self._analyze_minutes()})
+        changed.update({incident.id: incident for incident in self._analyze_cascades()})
+        return list(changed.values())
+
+    @property
+    def analyzed_until(self) -> float:
+        """The end of the last analyzed minute, or 0 if there is none."""
+        return self._analyzed_until_by_step.get(MINUTE, 0.0)
+
+    # ---- Internals
+
+    def _take_pending_range(self, step: int) -> tuple[float, float]:
+        """Return the start and end of the completed steps that have not been analyzed, and mark them as analyzed."""
+        end = self._analytics.complete_until(step)
+        start = self._analyzed_until_by_step.get(step, math.floor(self._analytics.start_time / step) * step)
+        start = max(start, end - MAX_BACKLOG_SECONDS if step == MINUTE else end - HOUR)
+        self._analyzed_until_by_step[step] = max(start, end)
+        return start, end
+
+    def _analyze_minutes(self) -> Iterable[Anomaly]:
+        start, end = self._take_pending_range(MINUTE)
+        # Work in hours, because the cache of decompressed histograms holds an hour of minutes.
+        while start < end:
+            yield from self._analyze_hour(start, min(end, start + HOUR))
+            start += HOUR
+
+    def _analyze_hour(self, start: float, end: float) -> Iterable[Anomaly]:
+        detectors = self._refresh_detectors()
+        values_by_metric = {
+            metric: self._analytics.series(metric, start, end, MINUTE, whole=metric in self._count_detectors).values
+            for metric in detectors
+        }
+        for metric in CLUSTER_EVENT_METRICS.intersection(self._analytics.metrics()):
+            values_by_metric["total_events"] = (
+                values_by_metric["total_events"] - self._analytics.series(metric, start, end, MINUTE).values
+            )
+        request_counts = self._request_counts(start, end)
+        self._error_detectors = {
+            endpoint: self._error_detectors.get(endpoint) or ErrorRateDetector(_with_endpoint("error_ratio", endpoint))
+            for endpoint in request_counts
+        }
+        for index in range(round((end - start) / MINUTE)):
+            time = start + index * MINUTE
+            for metric, (update, service) in detectors.items():
+                yield from self._record_signal(update(time, float(values_by_metric[metric][index])), service)
+            for endpoint, (failed, requests) in request_counts.items():
+                yield from self._record_signal(
+                    self._error_detectors[endpoint].update(time, float(failed[index]), float(requests[index])), endpoint
+                )
+            yield from self.incidents.advance(time)
+
+    def _refresh_detectors(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
+        """Update the set of detectors that take one value per minute.
+
+        Return the `update` method and the service name for each of their metrics.
+        """
+        types = [
+            metric
+            for metric in self._analytics.metrics()
+            if metric.startswith("events.") and metric not in CLUSTER_EVENT_METRICS
+        ]
+        services = {
+            _with_endpoint("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest_endpoints()]
+        }
+        self._count_detectors = {
+            name: self._count_detectors.get(name) or CountDetector(name) for name in ["total_events", *types]
+        }
+        self._latency_detectors = {
+            name: self._latency_detectors.get(name) or LatencyDetector(name) for name in services
+        }
+        detectors = self._count_detectors | self._latency_detectors | self._resource_detectors
+        return {name: (detector.update, services.get(name, "")) for name, detector in detectors.items()}
+
+    def _request_counts(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
+        """Return the failed and total requests per step, for all endpoints ("") and for each of the busiest."""
+        if REQUEST_EVENTS_METRIC not in self._analytics.metrics():
+            return {}
+        counts = {}
+        for endpoint in ["", *self._analytics.busiest_endpoints()]:
+            requests = self._analytics.series(_with_endpoint("requests", endpoint), start, end, step).values
+            error_ratios = self._analytics.series(_with_endpoint("error_ratio", endpoint), start, end, step).values
+            counts[endpoint] = (np.nan_to_num(error_ratios * requests), np.nan_to_num(requests))
+        return counts
+
+    def _analyze_cascades(self) -> Iterable[Anomaly]:
+        """Detect errors that spread from endpoint to endpoint, in steps of ten seconds."""
+        start, end = self._take_pending_range(CASCADE_STEP_SECONDS)
+        if start >= end:
+            return
+        request_counts = {
+            name: pair for name, pair in self._request_counts(start, end, CASCADE_STEP_SECONDS).items() if name
+        }
+        for index in range(round((end - start) / CASCADE_STEP_SECONDS)):
+            time = start + index * CASCADE_STEP_SECONDS
+            error_ratios = {
+                endpoint: float(failed[index] / requests[index])
+                for endpoint, (failed, requests) in request_counts.items()
+                if requests[index] > 0
+            }
+            yield from self._record_signal(self._cascade_detector.update(time, error_ratios), "")
+
+    def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
+        if signal is not None:
+            yield from self.incidents.observe(signal, self._analytics.faults, node=self.node, service=service)
+
+
+def _with_endpoint(metric: str, endpoint: str) -> str:
+    return f'{metric}{{endpoint="{endpoint}"}}' if endpoint else metric

@@ -1,0 +1,192 @@
+"""Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
+
+`BusiestEndpoints` selects the top endpoints by exponentially decayed event counts.
+
+`NameTable` maps the names of one dimension, such as endpoints or nodes, to a bounded range of integer IDs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import numpy as np
+
+from raftchaos import limits
+from raftchaos.analytics.recording.histogram import Ints
+from raftchaos.analytics.series import Floats
+from raftchaos.core.stats.traffic_bucket import OTHER
+
+_HALF_LIFE_SECONDS: Final = 3600.0
+_RESELECT_INTERVAL_SECONDS: Final = 60.0
+_HYSTERESIS_FACTOR: Final = 1.5
+"""An endpoint must be this many times as busy as the one it displaces. Otherwise the two would keep swapping."""
+
+
+class BusiestEndpoints:
+    """The endpoints with the most recent events. An event's weight halves every hour."""
+
+    def __init__(self, endpoint_count: int, on_change: Callable[[], None], present: Callable[[], float]) -> None:
+        """Start with no endpoints selected.
+
+        Args:
+            endpoint_count: The number of endpoint IDs.
+            on_change: Called when the selection changes.
+            present: Returns the current time in seconds, which may jump.
+        """
+        self._on_change = on_change
+        self._present = present
+        self.weights = np.zeros(endpoint_count)
+        self.selected: list[int] = []
+        """The IDs of the busiest endpoints, in the order of their histogram rows."""
+        self.rows = np.zeros(endpoint_count, dtype=np.int64)
+        """The histogram row of each endpoint ID, or 0 if it has none."""
+        self._decayed_at = 0.0
+
+    def add(self, counts: Ints, at: float) -> None:
+        """Add the events of time `at`, given as a count per endpoint ID. Late events are decayed by their age."""
+        present = self._present()
+        keep_selection = len(self.selected) >= limits.MAX_LATENCY_ENDPOINTS
+        if not 0 <= present - self._decayed_at < _RESELECT_INTERVAL_SECONDS:
+            self.weights *= _decay_factor(present - self._decayed_at)
+            self._decayed_at = present
+            keep_selection = False
+        self.weights += counts * _decay_factor(present - at)
+        if not keep_selection:
+            self._reselect()
+
+    def forget(self, endpoint_id: int) -> None:
+        """Reset the weight of an ID that is being reassigned to another endpoint."""
+        self.weights[endpoint_id] = 0.0
+        self._reselect()
+
+    def restore(self, weights: list[float], at: float) -> None:
+        """Restore the weights that were saved at time `at`. Raises ValueError if they are invalid."""
+        self.weights[:] = np.array(weights, dtype=np.float64)
+        self._decayed_at = at
+        self._reselect()
+
+    def _reselect(self) -> None:
+        scores = self.weights.copy()
+        scores[self.selected] *= _HYSTERESIS_FACTOR
+        scores[0] = 0.0  # ID 0 is OTHER, which is not a real endpoint.
+        order = np.argsort(-scores, kind="stable")[: limits.MAX_LATENCY_ENDPOINTS]
+        top_ids = [int(endpoint_id) for endpoint_id in order if scores[endpoint_id] > 0]
+        if set(top_ids) == set(self.selected):
+            return
+        self.selected = [endpoint_id for endpoint_id in self.selected if endpoint_id in top_ids]
+        self.selected += [endpoint_id for endpoint_id in top_ids if endpoint_id not in self.selected]
+        self.rows[:] = 0
+        self.rows[self.selected] = np.arange(1, len(self.selected) + 1)
+        self._on_change()
+
+
+def _decay_factor(seconds: float) -> float:
+    """Return the weight of an event of this age."""
+    return float(0.5 ** (max(0.0, seconds) / _HALF_LIFE_SECONDS))
+
+
+NO_NAME = -1
+"""The ID of the empty name, which means that an event has no value in this dimension."""
+
+
+class NameTable:
+    """Assigns IDs from 1 to at most `capacity` names. Further names share the ID 0, which is OTHER.
+
+    A name without events for an hour gives up its ID to a name that was rejected because the table was full. `serials`
+    are never reused, so they distinguish a name from earlier holders of its ID.
+    """
+
+    def __init__(self, capacity: int, last_event_times: Floats, on_evict: Callable[[int], None]) -> None:
+        """Create a table that contains only OTHER.
+
+        Args:
+            capacity: The maximum number of names, not counting OTHER.
+            last_event_times: The time of each ID's last event, with the shape (capacity + 1,). The caller updates it.
+            on_evict: Called with an ID just before it is reassigned to another name.
+        """
+        self._capacity = capacity
+        self._on_evict = on_evict
+        self._ids: _IdLookup = _IdLookup(self._assign_id)
+        self._next_serial = 1
+        self._rejected: dict[str, None] = {}
+        self.names = [OTHER]
+        self.serials = [0]
+        self.last_event_times = last_event_times
+
+    def __len__(self) -> int:
+        return len(self.names)
+
+    def find(self, name: str) -> int | None:
+        """Return the ID of a name, or None if it is not in the table."""
+        return self._ids.get(name)
+
+    def ids_for(self, names: Iterable[str], count: int) -> Ints:
+        """Return the IDs of `count` names as an array. New names get an ID while free ones remain."""
+        return np.fromiter(map(self._ids.__getitem__, names), dtype=np.int64, count=count)
+
+    def id_for(self, name: str) -> int:
+        """Return the ID of a name. A new name gets an ID while free ones remain."""
+        return self._ids[name]
+
+    def replace_idle_names(self, at: float) -> None:
+        """Give the IDs of names that have been idle for an hour at time `at` to names that were rejected.
+
+        This invalidates IDs that were looked up earlier.
+        """
+        rejected = self._rejected
+        self._rejected = {}
+        for name in rejected:
+            idlest_id = 1 + int(self.last_event_times[1:].argmin())
+            if at - self.last_event_times[idlest_id] < limits.EVENT_NAME_IDLE_TIMEOUT:
+                return
+            self._on_evict(idlest_id)
+            del self._ids[self.names[idlest_id]]
+            self.names[idlest_id] = name
+            self.last_event_times[idlest_id] = at
+            self.serials[idlest_id] = self._take_serial()
+            self._ids[name] = idlest_id
+
+    def snapshot(self) -> list[list[object]]:
+        """Return the name, serial and last event time of each ID, starting with ID 1."""
+        event_times = self.last_event_times[1 : len(self.names)].tolist()
+        return [list(entry) for entry in zip(self.names[1:], self.serials[1:], event_times, strict=True)]
+
+    def restore(self, entries: list[tuple[str, int, float]]) -> None:
+        """Restore a snapshot. Raises ValueError if it is invalid."""
+        if len(entries) > self._capacity or len({name for name, _, _ in entries}) != len(entries):
+            raise ValueError(f"{len(entries)} names, some of them twice or too many")
+        for name in self.names[1:]:
+            del self._ids[name]
+        del self.names[1:], self.serials[1:]
+        for name, serial, event_time in entries:
+            self.names.append(str(name))
+            self.serials.append(int(serial))
+            self._ids[str(name)] = len(self.names) - 1
+            self.last_event_times[len(self.names) - 1] = event_time
+        self._next_serial = max(self.serials) + 1
+
+    def _assign_id(self, name: str) -> int:
+        if len(self.names) > self._capacity:
+            if len(self._rejected) < self._capacity:
+                self._rejected[name] = None
+            return 0
+        self.names.append(name)
+        self.serials.append(self._take_serial())
+        self._ids[name] = len(self.names) - 1
+        return self._ids[name]
+
+    def _take_serial(self) -> int:
+        self._next_serial += 1
+        return self._next_serial - 1
+
+
+class _IdLookup(dict[str, int]):
+    """A dict that assigns IDs to missing names. A dict lookup is several times faster than a Python method call."""
+
+    def __init__(self, assign_id: Callable[[str], int]) -> None:
+        super().__init__({"": NO_NAME, OTHER: 0})
+        self._assign_id = assign_id
+
+    def __missing__(self, name: str) -> int:
+        return self._assign_id(name)

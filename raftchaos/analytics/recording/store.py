@@ -1,0 +1,356 @@
+"""`ChaosAnalytics`, the in-memory time series store for events and gauges."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Mapping
+from typing import Any, Final
+
+import numpy as np
+import numpy.typing as npt
+
+from raftchaos import limits
+from raftchaos.analytics.recording import metrics
+from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS, Ring
+from raftchaos.analytics.recording.cardinality import BusiestEndpoints
+from raftchaos.analytics.recording.columns import Columns
+from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
+from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
+from raftchaos.analytics.recording.ingest import Increment, batch_increments, bucket_increment
+from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
+from raftchaos.analytics.series import Series
+from raftchaos.clock import Clock, SystemClock
+from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.errors import DataCorrupt, UsageError
+from raftchaos.records import formats
+from raftchaos.records.record import from_plain, to_plain
+
+_MAX_PENDING_EVENTS: Final = 8_192
+"""Events that are recorded individually are buffered, and counted in batches of this size."""
+_MAX_BATCH_EVENTS: Final = 131_072
+"""A larger batch is counted in pieces of this many events."""
+_MAX_RECENT_EVENTS: Final = 1_000
+"""The number of individual events that are kept for users to inspect."""
+_MAX_SERIES_LENGTH: Final = 1_000_000
+_MEMORY_BUDGET_BYTES: Final = 50 * 1024 * 1024
+"""The budget for counts and compressed histograms. With the buckets being written, the total is 64 MiB."""
+
+_VERSION: Final = formats.RECORDING.version
+
+
+class ChaosAnalytics:
+    """A recording of events and gauges in time buckets, in bounded memory.
+
+    There are five resolutions: a second (kept for an hour), a minute (two days), five minutes (seven days), an hour
+    (thirty days) and a day (a year). Events may arrive late and in any order. They are added to every retained bucket
+    of their time.
+
+    With a `clock`, as in a peer, that clock defines the *present*, and events more than five minutes ahead of it are
+    dropped. A clock that was wrong for a while therefore leaves no permanent traces. Without a clock, the newest event
+    defines the present, so data from any time can be analyzed. Once past events have been recorded, an event more than
+    five minutes ahead of the system clock is dropped in that mode too.
+    """
+
+    def __init__(self, clock: Clock | None = None) -> None:
+        self._clock = clock or SystemClock()
+        self._uses_event_time = clock is None
+        self._uptime = Uptime()
+        self._columns = Columns(self._move_column)
+        self._endpoints = self._columns.dimensions["endpoint"].names
+        self._busiest = BusiestEndpoints(limits.MAX_EVENT_ENDPOINTS + 1, self._update_histogram_owners, self._present)
+        self._rings = [Ring(resolution, self._columns.count) for resolution in RESOLUTIONS]
+        self._columns_used = 0
+        self._rebalance_memory()
+        self._pending: list[ChaosEvent] = []
+        self.faults = FaultHistory()
+        self.recent: deque[ChaosEvent] = deque(maxlen=_MAX_RECENT_EVENTS)
+        """Recent individual events, newest last: the samples of traffic buckets, and events from `record_event`."""
+        self.dropped = {"late": 0, "ahead": 0, "unsampled": 0}
+        """The number of dropped events, by reason.
+
+        `late` events were older than every retained bucket, and `ahead` events came from a wrong clock. `unsampled`
+        events of traffic buckets were counted, but not kept individually.
+        """
+
+    # ---- Recording
+
+    def record_event(
+        self,
+        type: str,
+        *,
+        at: float | None = None,
+        fault: str = "",
+        endpoint: str = "",
+        protocol: str = "",
+        node: str = "",
+        status: int = 0,
+        latency_ms: float = math.nan,
+        error: bool = False,
+    ) -> None:
+        """Record one event (see `ChaosEvent`), by default at the current time. Raises UsageError if it is invalid."""
+        timestamp = self._clock.wall() if at is None else at
+        event = ChaosEvent(timestamp, type, fault, endpoint, protocol, node, status, latency_ms, error).validated()
+        self._pending.append(event)
+        if len(self._pending) >= _MAX_PENDING_EVENTS:
+            self._count_pending()
+
+    def record_events(self, at: npt.ArrayLike, type: NameColumn, **columns: Any) -> None:
+        """Record a batch of events.
+
+        `at` has the shape (n,). The other columns have the names of `record_event`'s parameters, and each holds either
+        one value for all events or n values.
+
+        Raises:
+            UsageError: A column is invalid. Nothing is recorded in that case.
+        """
+        batch = Batch.from_columns(at, {"type": type, **columns})
+        for begin in range(0, len(batch.at), _MAX_BATCH_EVENTS):
+            self._count_batch(batch.rows(begin, begin + _MAX_BATCH_EVENTS))
+
+    def record_bucket(self, traffic: TrafficBucket, node: str = "") -> None:
+        """Record a traffic bucket that was aggregated elsewhere.
+
+        If the bucket has no counts by node, its events are attributed to `node`.
+
+        Raises:
+            UsageError: A sample in the bucket is invalid. Nothing is recorded in that case.
+        """
+        samples = [ChaosEvent.from_mapping(sample) for sample in traffic.samples]
+        if node and "node" not in traffic.counts:
+            errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
+            traffic.counts["node"] = {node: (traffic.events, errors)}
+        self._apply_increment(bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1)
+        self._columns.replace_idle_names(traffic.at)
+        self.dropped["unsampled"] += traffic.unsampled
+        self.recent.extend(samples)
+
+    def record_reading(self, at: float, **values: float) -> None:
+        """Record samples of gauges at time `at`.
+
+        The host's gauges are `cpu_percent`, `memory_percent`, `disk_percent` and `open_files`. `oldest_request_seconds`
+        is the age of the oldest unanswered request.
+
+        Raises:
+            UsageError: A gauge is unknown, or a number is not finite.
+        """
+        unknown = set(values) - set(GAUGES)
+        if unknown or not all(math.isfinite(value) for value in (at, *values.values())):
+            raise UsageError(f"found the reading {values} at {at}, expected finite numbers of {', '.join(GAUGES)}")
+        row = np.array([values.get(name, math.nan) for name in GAUGES])
+        if not self._is_in_future(at):
+            present = self._note_arrival(at)
+            for ring in self._rings:
+                slot = ring.claim_slot(at, present)
+                if slot is not None:
+                    ring.add_gauges(slot, row)
+
+    # ---- Queries
+
+    def metrics(self) -> list[str]:
+        """Return the names of all available metrics."""
+        self._count_pending()
+        return metrics.metric_names(self._columns)
+
+    def counts(self, start: float, end: float, step: int = 60) -> dict[str, dict[str, int]]:
+        """Return the event counts by dimension and name, over the buckets of `step` seconds from `start` to `end`."""
+        ring, numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(numbers, present)
+        sums = ring.counts[:, slots[slots >= 0]].sum(axis=1)
+        counts: dict[str, dict[str, int]] = {}
+        for dimension, name, column in self._columns.named_columns():
+            if sums[column]:
+                counts.setdefault(dimension, {})[name] = int(sums[column])
+        return counts
+
+    def series(self, metric: str, start: float, end: float, step: int = 60, *, whole: bool = False) -> Series:
+        """Return a metric as a series with a step of `step` seconds.
+
+        The series runs from the step that contains `start` to the last step that begins before `end`. It is read from
+        the coarsest ring whose step divides `step`.
+
+        A count is 0 where nothing happened, and NaN where the recorder was not running or the bucket has expired.
+        Ratios, quantiles and gauges are NaN where there was nothing to measure. With `whole`, steps that were only
+        partly recorded are NaN too, since their counts would be too low.
+
+        Raises:
+            NotFound: The metric is unknown. The error lists the known metrics.
+            UsageError: The range or the step is invalid.
+        """
+        self._count_pending()
+        read_values = metrics.metric_reader(metric, self._columns)
+        ring, numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(numbers, present)
+        covered = self._uptime.covers(numbers * ring.step, ring.step, present)
+        covered &= ring.retains(numbers, present)
+        buckets_per_step = step // ring.step
+        values = read_values(ring, slots.reshape(-1, buckets_per_step))
+        values[~(covered | (slots >= 0)).reshape(-1, buckets_per_step).any(axis=1)] = np.nan
+        if whole:
+            values[~self._uptime.covers_completely(numbers[::buckets_per_step] * ring.step, step, present)] = np.nan
+        return Series.regular(float(numbers[0] * ring.step) if len(numbers) else start, step, values)
+
+    def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
+        """Export a range as traffic buckets, which another recording can merge with `record_bucket`.
+
+        `step` must be the step of one of the rings.
+        """
+        ring, numbers, present = self._resolve_query(start, end, step)
+        if ring.step != step:
+            raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
+        names = list(self._columns.named_columns())
+        owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
+        slots = ring.find_slots(numbers, present)
+        return [ring.to_traffic_bucket(int(slot), names, owners) for slot in slots[slots >= 0]]
+
+    def mark_gap(self) -> None:
+        """Mark the time since the last event as unrecorded, so that its buckets count as unknown instead of empty."""
+        self._count_pending()
+        self._uptime.end(self._present())
+
+    # ---- Snapshots and state
+
+    def snapshot(self) -> dict[str, Any]:
+        """Return the whole recording as plain data, for `storage` or another process."""
+        self._count_pending()
+        return {
+            "version": _VERSION,
+            "names": {name: table.names.snapshot() for name, table in self._columns.dimensions.items()},
+            "weights": self._busiest.weights.tolist(),
+            "rings": [ring.snapshot() for ring in self._rings],
+            "spans": self._uptime.snapshot(self._present()),
+            "faults": to_plain(self.faults.snapshot(self._present())),
+            "dropped": dict(self.dropped),
+        }
+
+    @classmethod
+    def from_snapshot(cls, data: Mapping[str, Any], clock: Clock | None = None) -> ChaosAnalytics:
+        """Restore a recording. The time since the snapshot becomes a gap. Raises DataCorrupt if it is invalid."""
+        self = cls(clock)
+        try:
+            if data["version"] != _VERSION:
+                raise ValueError(f"version {data['version']!r}")
+            for name, table in self._columns.dimensions.items():
+                table.names.restore(data["names"][name])
+            self._rebalance_memory()
+            for ring, ring_data in zip(self._rings, data["rings"], strict=True):
+                ring.restore(ring_data)
+            self._uptime.restore(data["spans"])
+            self._busiest.restore(data["weights"], self._uptime.newest)
+            self.faults.update(from_plain(data["faults"], list[KnownFault]))
+            self.dropped.update({name: int(data["dropped"][name]) for name in self.dropped})
+        except (ValueError, KeyError, TypeError, AttributeError, IndexError, OverflowError) as error:
+            raise DataCorrupt(f"the recording is damaged: found {error!r}, expected what a snapshot says") from None
+        return self
+
+    @property
+    def present(self) -> float:
+        """The time that counts as now, in seconds since the epoch. See the class's docstring."""
+        self._count_pending()
+        return self._present()
+
+    def complete_until(self, step: int) -> int:
+        """Return the end of the newest step for which no data is still in transit, in seconds since the epoch."""
+        return math.floor((self.present - MAX_DELAY_SECONDS) / step) * step
+
+    @property
+    def start_time(self) -> float:
+        """The earliest recorded timestamp in seconds since the epoch, or the present if the recording is empty."""
+        self._count_pending()
+        return self._uptime.oldest if self._uptime.newest else self._present()
+
+    def busiest_endpoints(self) -> list[str]:
+        """Return the endpoints that have their own latency histograms, busiest first."""
+        self._count_pending()
+        names = self._endpoints.names
+        endpoint_ids = sorted(self._busiest.selected, key=lambda endpoint_id: -self._busiest.weights[endpoint_id])
+        return [names[endpoint_id] for endpoint_id in endpoint_ids]
+
+    # ---- Internals
+
+    def _present(self) -> float:
+        return self._uptime.newest if self._uses_event_time else self._clock.wall()
+
+    def _is_in_future(self, at: float) -> bool:
+        latest = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
+        return at > latest and (not self._uses_event_time or 0 < self._uptime.newest <= latest)
+
+    def _note_arrival(self, at: float) -> float:
+        """Record that data for time `at` has arrived, and return the updated present."""
+        self._uptime.extend(at)
+        return self._present()
+
+    def _count_pending(self) -> None:
+        if self._pending:
+            pending = self._pending
+            self._pending = []
+            self.recent.extend(pending[-_MAX_RECENT_EVENTS:])
+            self._count_batch(Batch.from_events(pending))
+
+    def _count_batch(self, batch: Batch) -> None:
+        for increment in batch_increments(batch, self._columns, self._busiest):
+            self._apply_increment(increment, increment.at)
+        self._columns.replace_idle_names(self._uptime.newest)
+
+    def _apply_increment(self, increment: Increment, last_second: float) -> None:
+        """Apply an increment to every ring that can hold it. `last_second` is the latest second that it covers."""
+        if self._is_in_future(increment.at):
+            self.dropped["ahead"] += increment.events
+            return
+        self._note_arrival(increment.at)
+        present = self._note_arrival(last_second)
+        is_stored = False
+        for ring in self._rings:
+            slot = ring.claim_slot(increment.at, present) if ring.step % increment.step == 0 else None
+            if slot is not None:
+                ring.add(
+                    slot, increment.columns, increment.counts, increment.histogram_indices, increment.histogram_counts
+                )
+                is_stored = True
+        if not is_stored:
+            self.dropped["late"] += increment.events
+        self._columns.touch(increment.columns, increment.at)
+        self._rebalance_memory()
+
+    def _rebalance_memory(self) -> None:
+        """Give the histograms all of the memory budget that the counts do not need."""
+        used = self._columns.used_count
+        if used != self._columns_used:
+            self._columns_used = used
+            histogram_bytes = _MEMORY_BUDGET_BYTES - used * sum(ring.column_bytes for ring in self._rings)
+            for ring in self._rings:
+                ring.latencies.set_budget(int(histogram_bytes * ring.share))
+
+    def _update_histogram_owners(self) -> None:
+        owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.selected]
+        for ring in self._rings:
+            ring.latencies.set_owners(owners)
+
+    def _move_column(self, column: int, into: int) -> None:
+        for ring in self._rings:
+            ring.move_column(column, into)
+        table = self._columns.dimensions["endpoint"]
+        endpoint_id, is_error_column = divmod(column - table.first_column, 2)
+        if 0 < endpoint_id < len(table.names) and not is_error_column:
+            self._busiest.forget(endpoint_id)
+
+    def _resolve_query(self, start: float, end: float, step: int) -> tuple[Ring, npt.NDArray[np.int64], float]:
+        """Validate a query, and return the ring to read, the numbers of its buckets to read, and the present.
+
+        The buckets cover a whole number of steps.
+        """
+        self._count_pending()
+        if not (math.isfinite(start) and math.isfinite(end) and 0 <= start <= end):
+            raise UsageError(
+                f"found the range {start} to {end}, expected seconds since the epoch, the end not before the start"
+            )
+        if type(step) is not int or step < 1:
+            raise UsageError(f"found a step of {step!r} s, expected a whole number of seconds, 1 or more")
+        if (end - start) / step > _MAX_SERIES_LENGTH:
+            steps = (end - start) / step
+            raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_MAX_SERIES_LENGTH}")
+        ring = [ring for ring in self._rings if step % ring.step == 0][-1]
+        first = int(start // step)
+        last = math.ceil(end / step)
+        buckets_per_step = step // ring.step
+        return ring, np.arange(first * buckets_per_step, last * buckets_per_step, dtype=np.int64), self._present()

@@ -1,0 +1,156 @@
+"""Finds the points where the level or slope of a series changed, as opposed to autocorrelated wandering."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import numpy as np
+
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
+from raftchaos.analytics.trends.autocorrelation import MAX_RHO
+
+MIN_SEGMENT_LENGTH = 8
+_SEGMENT_PENALTY = 4.0
+"""The cost of a segment in units of log n: 2 for its line, 1 for its position, and 1 because ρ and σ are estimates."""
+_MEDIAN_WINDOW = 9
+_CLIP_DEVIATIONS = 3.0
+"""Readings are clipped at this many standard deviations from the running median."""
+_ROUNDING_TOLERANCE = 1e-9
+"""Variation below this fraction of the largest reading is rounding error."""
+
+
+def change_points(values: Floats) -> list[int]:
+    """Return the index at which each segment after the first begins, found by optimal partitioning.
+
+    The readings are whitened as yₜ − ρ yₜ₋₁, with an estimate of ρ that is robust to changes. Each segment is a
+    straight line, so a linear trend has no change point. The partition minimizes the sum of squared residuals over σ²,
+    plus 4 log n per segment (Jackson et al. 2005, with the penalized cost of Killick et al. 2012).
+
+    `values` has the shape (n,) and no gaps. The time is O(n²), so callers pass at most 1440 readings.
+    """
+    count = len(values)
+    if count < 3 * MIN_SEGMENT_LENGTH or np.ptp(values) == 0:
+        return []
+    rho = robust_rho(values)
+    whitened = values[1:] - rho * values[:-1]
+    clipped = _clip_outliers(whitened)
+    # If most readings are equal, as with errors or a service that is down, the robust deviation is 0. The ordinary
+    # standard deviation is used then.
+    deviation = _robust_deviation(np.diff(clipped))
+    rounding = _ROUNDING_TOLERANCE * float(np.abs(values).max())
+    if deviation <= rounding:
+        deviation = float(np.std(np.diff(whitened)))
+    # The difference of two independent values has twice their variance.
+    deviation /= np.sqrt(2)
+    if deviation <= rounding:
+        return []
+    points = _prune(
+        values, [point + 1 for point in _optimal_partition(clipped / deviation, _SEGMENT_PENALTY * np.log(count))]
+    )
+    return [_refine_position(values, point) for point in points]
+
+
+def _refine_position(values: Floats, point: int) -> int:
+    """Move a change point to the nearby index that best separates the two levels.
+
+    Whitening can blur the position, and a very recent change may be shorter than the minimum segment.
+    """
+    is_last_possible = point == len(values) - MIN_SEGMENT_LENGTH
+    nearby = range(point - 2, point + (MIN_SEGMENT_LENGTH if is_last_possible else 3))
+    splits = {
+        index: (values[point - MIN_SEGMENT_LENGTH : index], values[index : point + MIN_SEGMENT_LENGTH])
+        for index in nearby
+    }
+    return min(splits, key=lambda index: sum(len(segment) * float(np.var(segment)) for segment in splits[index]))
+
+
+def _prune(values: Floats, points: list[int]) -> list[int]:
+    """Remove change points by backward elimination, as long as that does not worsen the information criterion.
+
+    The criterion estimates ρ again for each set of points. This exposes apparent changes that are really the wandering
+    of a series with a higher ρ than first estimated.
+    """
+    best_criterion = _information_criterion(values, points)
+    while points:
+        best_subset = min(
+            ([*points[:index], *points[index + 1 :]] for index in range(len(points))),
+            key=lambda subset: _information_criterion(values, subset),
+        )
+        if _information_criterion(values, best_subset) > best_criterion:
+            break
+        points = best_subset
+        best_criterion = _information_criterion(values, best_subset)
+    return points
+
+
+def _information_criterion(values: Floats, points: list[int]) -> float:
+    """Return n log Σ e² + 4 log n per point, where e are the whitened residuals of a line through each segment."""
+    count = len(values)
+    residuals = values.copy()
+    bounds = [0, *points, count]
+    for begin, end in itertools.pairwise(bounds):
+        offsets = np.arange(end - begin) - (end - begin - 1) / 2
+        slope = float(offsets @ residuals[begin:end]) / float(offsets @ offsets)
+        residuals[begin:end] -= residuals[begin:end].mean() + slope * offsets
+    sum_of_squares = float(residuals @ residuals)
+    rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
+    errors = residuals[1:] - rho * residuals[:-1]
+    return count * float(np.log(errors @ errors + 1e-300)) + _SEGMENT_PENALTY * float(np.log(count)) * len(points)
+
+
+def robust_rho(values: Floats) -> float:
+    """Estimate ρ robustly to level shifts, as (median |yₜ₊₂ − yₜ| / median |yₜ₊₁ − yₜ|)² − 1 (Chakar et al. 2017)."""
+    lag1_change = np.median(np.abs(np.diff(values)))
+    lag2_change = np.median(np.abs(values[2:] - values[:-2]))
+    return float(np.clip((lag2_change / lag1_change) ** 2 - 1, 0.0, MAX_RHO)) if lag1_change > 0 else 0.0
+
+
+def _robust_deviation(values: Floats) -> float:
+    return float(MAD_TO_SIGMA * np.median(np.abs(values - np.median(values))))
+
+
+def _clip_outliers(values: Floats) -> Floats:
+    """Clip the values that are far from the running median, like a Hampel filter."""
+    from scipy.ndimage import median_filter
+
+    # The filter repeats the end values beyond the series. Smooth them, so that one last reading is not a new level.
+    smoothed_ends = values.copy()
+    smoothed_ends[0] = np.median(values[:3])
+    smoothed_ends[-1] = np.median(values[-3:])
+    running_median = median_filter(smoothed_ends, size=_MEDIAN_WINDOW, mode="nearest")
+    max_distance = _CLIP_DEVIATIONS * (
+        _robust_deviation(values - running_median) or float(np.std(values - running_median))
+    )
+    return np.asarray(running_median + np.clip(values - running_median, -max_distance, max_distance))
+
+
+def _optimal_partition(values: Floats, penalty: float) -> list[int]:
+    """Return the segment starts that minimize the penalized cost, by dynamic programming."""
+    count = len(values)
+    x = np.arange(count, dtype=np.float64) / count
+    columns = (np.ones(count), x, x**2, values, x * values, values**2)
+    prefix_sums = [np.r_[0.0, np.cumsum(column)] for column in columns]
+    best_cost = np.full(count + 1, np.inf)
+    best_cost[0] = -penalty
+    last_segment_start = np.zeros(count + 1, dtype=int)
+    for end in range(MIN_SEGMENT_LENGTH, count + 1):
+        starts = np.arange(0, end - MIN_SEGMENT_LENGTH + 1)
+        costs = best_cost[starts] + _line_costs(prefix_sums, starts, end) + penalty
+        last_segment_start[end] = int(np.argmin(costs))
+        best_cost[end] = costs[last_segment_start[end]]
+    points = []
+    point = int(last_segment_start[count])
+    while point > 0:
+        points.append(point)
+        point = int(last_segment_start[point])
+    return points[::-1]
+
+
+def _line_costs(prefix_sums: list[Floats], starts: Any, end: int) -> Floats:
+    """Return the sum of squared residuals of the least-squares line from each of `starts` to `end`."""
+    size, x, xx, y, xy, yy = (column[end] - column[starts] for column in prefix_sums)
+    centered_xx = xx - x * x / size
+    centered_xy = xy - x * y / size
+    explained = np.divide(centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12)
+    return np.asarray(np.maximum(0.0, yy - y * y / size - explained))

@@ -1,0 +1,146 @@
+"""The client's credentials, and the choice of how to reach a peer.
+
+A client with credentials uses TLS. A client without them uses the Unix socket of a peer that the same user runs on this
+machine. Plain HTTP is only for peers that run with `--insecure`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import time
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from raftchaos.address import is_loopback, parse_address
+from raftchaos.blocking_http import HttpEndpoint
+from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
+from raftchaos.identity.unix_socket import find_socket, local_peer_addresses, was_killed
+
+_LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
+
+
+class NotSentError(RaftchaosError):
+    """The request did not reach a peer, so it certainly had no effect."""
+
+    spec = Unreachable.spec
+
+
+class Credentials(Struct, frozen=True):
+    """The identity of a caller, and of the cluster that it expects. Secrets are sent only to that cluster."""
+
+    token: str = ""
+    fingerprint: str = ""
+    """The fingerprint of the cluster's certificate authority (CA). It is not needed if `authorities` is set."""
+    authorities: str = ""
+    """The certificates of the trusted CAs, in PEM format."""
+    certificate: Path | None = None
+    """The file with the caller's certificate and key, as an alternative to a token."""
+    context: ssl.SSLContext | None = None
+    """A complete TLS context that replaces the settings above. Peers use it to call each other."""
+    socket: Path | None = None
+    """The only Unix socket to use, for the user who runs the peer."""
+    insecure: bool = False
+    """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
+
+    def __repr__(self) -> str:
+        return f"Credentials({'a token' if self.token else self.certificate or self.socket or 'a context'})"
+
+    @classmethod
+    def of(cls, text: str, authorities: str = "") -> Credentials:
+        """Parse `TOKEN@FINGERPRINT`, as `raftchaos token create` prints it. Empty text gives credentials without a
+        token.
+
+        Raises:
+            UsageError: The text is not a token. The message does not quote it, since it may be a secret.
+        """
+        from raftchaos.identity.tokens import parse_api_token
+
+        token, _, fingerprint = text.strip().partition("@")
+        if token and parse_api_token(token) is None:
+            raise UsageError(
+                "found no API token (what was given is not shown: it may be a secret)",
+                hint="give the complete token on one line, as `raftchaos token create` printed it",
+            )
+        return cls(token, fingerprint, authorities)
+
+
+class EndpointResolver:
+    """A resolver from a peer's address to the endpoint that the client's credentials allow."""
+
+    def __init__(self, credentials: Credentials | None) -> None:
+        self._credentials = credentials
+        self._tls: ssl.SSLContext | None = None
+
+    async def resolve(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
+        """Return the endpoint of the peer at `HOST:PORT`, and the headers that authenticate the caller.
+
+        Raises:
+            NotSentError: The peer cannot be reached with these credentials.
+            Refused: The peer belongs to another cluster.
+        """
+        credentials = self._credentials
+        if credentials is not None and not credentials.insecure and credentials.socket is None:
+            headers = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
+            return HttpEndpoint(address, tls=await self._tls_context(address, credentials)), headers
+        socket = find_socket(address) if credentials is None or credentials.insecure else credentials.socket
+        if socket is None and credentials is None:
+            if was_killed(address):
+                raise NotSentError(
+                    f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config"
+                )
+            host, port = parse_address(address)
+            is_local = is_loopback(host)
+            # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.
+            local_peers = local_peer_addresses() if is_local else []
+            nearest = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
+            suggestion = f"your peer is at {nearest}" if nearest else None
+            details = {"meant": nearest} if nearest else {}
+            if is_local and not await _is_listening(address):
+                raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
+            raise NotSentError(
+                f"{address} is not a peer of this user, and there is no login for it",
+                hint=suggestion
+                or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
+                details=details,
+            )
+        return HttpEndpoint(address, unix_socket=socket), {}
+
+    async def _tls_context(self, address: str, credentials: Credentials) -> ssl.SSLContext:
+        if credentials.context is not None:
+            return credentials.context
+        if self._tls is None:
+            from raftchaos.identity.tls import client_context
+
+            authorities = credentials.authorities.encode()
+            if not authorities:
+                authorities = await fetch_authority(address, credentials.fingerprint)
+            self._tls = client_context(authorities, credentials.certificate)
+        return self._tls
+
+
+async def _is_listening(address: str) -> bool:
+    with contextlib.suppress(OSError):
+        async with asyncio.timeout(_LOCAL_CONNECT_TIMEOUT_SECONDS):
+            _, writer = await asyncio.open_connection(*parse_address(address))
+        writer.close()
+        return True
+    return False
+
+
+async def fetch_authority(address: str, fingerprint: str) -> bytes:
+    """Fetch the certificate of the CA with this fingerprint from a peer, without revealing any credentials."""
+    from raftchaos.identity.joining import fetch_pinned_ca
+
+    if not fingerprint:
+        raise Refused(
+            "the token does not say which cluster it is for",
+            hint="give the complete token, as TOKEN@FINGERPRINT, or `raftchaos login HOST:PORT --ca FILE`",
+        )
+    try:
+        return await fetch_pinned_ca(*parse_address(address), fingerprint, now=time.time())
+    except Unreachable as error:
+        raise NotSentError(error.message) from error

@@ -1,0 +1,70 @@
+"""The certificates with which proxies impersonate external services in order to intercept TLS.
+
+Only programs that `raftchaos exec` starts trust them. Each host gets one valid certificate, and one for each *defect*
+that the `tls_handshake` fault can present.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import write_atomically
+from raftchaos.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    create_server_certificate,
+    load_certificates,
+)
+from raftchaos.identity.private_files import check_private_directory, check_private_file
+from raftchaos.identity.tls_termination import defective_certificate_path
+
+_TRUSTED_DEFECTS: Final = ("", "expired", "wrongName")
+"""The defects of the certificates that programs trust. The empty string stands for the valid certificate.
+
+Programs must trust these defective certificates, or they would only report an unknown authority.
+"""
+_UNTRUSTED_DEFECTS: Final = ("unknownAuthority", "incompleteChain")
+CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS[1:], *_UNTRUSTED_DEFECTS)
+"""All defects. Their certificates are stored next to the host's valid one."""
+_PAST_TIMESTAMP: Final = 1.6e9  # September 2020
+
+
+def _create_pem(host: str, defect: str) -> bytes:
+    """Return a new key and a certificate with this defect as PEM, plus its issuer if clients may know it."""
+    if defect not in ("expired", "incompleteChain"):
+        return b"".join(create_server_certificate(["another-host.invalid" if defect == "wrongName" else host]))
+    authority = CertificateAuthority.create(f"{defect} {host}")  # The CA's key is never stored.
+    if defect == "incompleteChain":
+        return b"".join(create_server_certificate([host], authority=authority))
+    # The expired certificate needs a CA, because Java ignores the dates of a certificate that it trusts directly.
+    key, certificate = create_server_certificate([host], now=_PAST_TIMESTAMP, seconds=0, authority=authority)
+    return key + certificate + certificate_to_pem(authority.certificate)
+
+
+def ensure_host_certificates(folder: Path, host: str) -> tuple[Path, str]:
+    """Create a host's certificates unless they exist.
+
+    Returns the file with the valid certificate and its key, and the certificates to trust (PEM).
+
+    Raises:
+        HostEnvironmentError: A file cannot be written or read, or other users can read it.
+        DataCorrupt: A file is damaged.
+    """
+    host_file = folder / f"{host.lower()}.pem"
+    trusted = b""
+    current_file = host_file
+    try:
+        folder.mkdir(mode=0o700, exist_ok=True)
+        check_private_directory(folder)
+        for defect in (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS):
+            current_file = defective_certificate_path(host_file, defect) if defect else host_file
+            if not current_file.exists():
+                write_atomically(current_file, _create_pem(host.lower(), defect))
+            check_private_file(current_file)
+            if defect in _TRUSTED_DEFECTS:
+                trusted += certificate_to_pem(load_certificates(current_file.read_bytes(), str(current_file))[-1])
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot use {current_file}: {error.strerror}") from error
+    return host_file, trusted.decode()

@@ -1,0 +1,205 @@
+"""The translator for Chaos Mesh's PhysicalMachineChaos, whose machines correspond to raftchaos nodes.
+
+The helpers for rates, stressors and packet correlation also serve the resources that target pods.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable
+from typing import Any, Final
+
+from raftchaos.importers.builder import TranslatedFault, hosts_parameter, ports_parameter, slugify, take_direction
+from raftchaos.importers.ignored_fields import IgnoredField
+from raftchaos.importers.pods import split_host_port, take_quantity
+from raftchaos.importers.source_document import SourceNode
+from raftchaos.importers.units import parse_seconds, parse_tc_rate, tidy_number
+
+
+def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedFault], dict[str, Any]]:
+    """Return the faults of a PhysicalMachineChaos, and the fields that select its nodes."""
+    action = spec.text("action")
+    spec.ignore(IgnoredField.MESH_MACHINE)
+    placement = _take_node_placement(spec)
+    settings = spec.child(action)
+    if action not in _ACTION_TRANSLATORS:
+        family = action.partition("-")[0]
+        nearest = _ALTERNATIVES.get(action) or _ALTERNATIVES.get(family, "partition, which cuts a machine off")
+        settings.report_lost(f"{action} has no equivalent; the nearest is {nearest}")
+        return [], placement
+    settings.ignore(IgnoredField.MESH_MACHINE)
+    return _ACTION_TRANSLATORS[action](settings), placement
+
+
+def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
+    selector = spec.child("selector")
+    selector.report_approximated("nodes have no namespaces", "namespaces")
+    quantity = take_quantity(spec, "all") or {"count": 1}
+    quantity = {} if quantity == {"percent": 100} else quantity
+    nodes: dict[str, Any] = dict(quantity)
+    if machines := selector.mapping("physicalMachines"):
+        nodes["names"] = [
+            str(name)
+            for machine_names in machines.values()
+            if isinstance(machine_names, list)
+            for name in machine_names
+        ]
+    elif labels := selector.mapping("labelSelectors"):
+        nodes["selector"] = {name: str(value) for name, value in labels.items()}
+    if addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
+        nodes = {**quantity, "names": addresses}
+        spec.report_omission(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
+    return {"targetNodes": nodes} if nodes else {}
+
+
+def report_queue_settings(limit: SourceNode) -> None:
+    """Report the queue and burst settings of a bandwidth limit, which are not carried over."""
+    limit.report_approximated(
+        "only the rate is carried over, not the queue and the burst", "limit", "buffer", "peakrate", "minburst"
+    )
+
+
+def take_rate(limit: SourceNode) -> float:
+    """Consume a bandwidth limit and return it in kilobytes per second.
+
+    In Chaos Mesh, `bps` means bytes per second, and a kilobyte is 1024 bytes.
+    """
+    report_queue_settings(limit)
+    if str(limit.peek("rate")).lower().endswith("bit"):
+        return max(1.0, parse_tc_rate(limit.text("rate")))
+    bytes_per_second = limit.size("rate") or 0
+    limit.report_decision(f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate")
+    return tidy_number(max(1.0, bytes_per_second / 1000))
+
+
+def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
+    """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the limit."""
+    memory.ignore(IgnoredField.MESH_MEMORY)
+    if "size" in memory and not str(memory.peek("size")).endswith("%"):
+        return {"bytes": memory.size("size") or 0}
+    return {"percent": memory.number("size") or 100}
+
+
+def report_correlation(settings: SourceNode) -> None:
+    """Report a `correlation` between packets. Call this before `latency` and `jitter` are consumed."""
+    if "latency" in settings and not parse_seconds(settings.peek("jitter")):
+        settings.report_approximated("without jitter a correlation changes nothing", "correlation")
+    settings.expect_value(
+        "correlation", 0, otherwise="packets are affected independently of each other, without `correlation`"
+    )
+
+
+def translate_cpu_stressor(cpu: SourceNode) -> list[TranslatedFault]:
+    """Translate a CPU stressor into a cpu_load fault. A load of 0 yields no fault."""
+    workers = cpu.number("workers") or 1
+    load = cpu.number("load")
+    return [] if load == 0 else [("cpu_load", {"workers": workers, "percent": load or 100})]
+
+
+def _take_packet_filter(settings: SourceNode) -> dict[str, Any]:
+    """Consume the hosts, interface, protocol and ports that select the affected packets."""
+    parameters = hosts_parameter([*settings.texts("hostname"), *settings.texts("ip-address")])
+    for name, parameter_name in (("device", "interface"), ("ip-protocol", "protocol")):
+        if (value := settings.text(name)) not in ("", "all"):
+            parameters[parameter_name] = value
+    for name, parameter_name in (("egress-port", "ports"), ("source-port", "localPorts")):
+        if numbers := settings.texts(name):
+            parameters[parameter_name] = ports_parameter(numbers)
+    report_correlation(settings)
+    return parameters
+
+
+def _translate_delay(settings: SourceNode) -> list[TranslatedFault]:
+    report_correlation(settings)
+    durations = {"delayMs": settings.seconds("latency") or 0, "jitterMs": settings.seconds("jitter") or 0}
+    return [
+        (
+            "network_delay",
+            {**_take_packet_filter(settings), **{name: tidy_number(1000 * value) for name, value in durations.items()}},
+        )
+    ]
+
+
+def _netem_percent_translator(name: str) -> Callable[[SourceNode], list[TranslatedFault]]:
+    """Return a translator that stores an action's `percent` in the network_delay parameter `name`."""
+    return lambda settings: [
+        ("network_delay", {**_take_packet_filter(settings), "delayMs": 0, name: settings.number("percent")})
+    ]
+
+
+def _translate_partition(settings: SourceNode) -> list[TranslatedFault]:
+    return [("partition", {**_take_packet_filter(settings), "direction": take_direction(settings)})]
+
+
+def _translate_process(settings: SourceNode) -> list[TranslatedFault]:
+    parameters: dict[str, Any] = {"name": settings.text("process")}
+    signal_number = settings.number("signal")
+    if parameters["name"].isdecimal():
+        settings.report_lost("processes are selected by their names, not their numbers")
+        return []
+    if signal_number == signal.SIGSTOP:
+        settings.report_approximated("the processes continue afterwards; no command is run", "recoverCmd")
+        return [("process_pause", parameters)]
+    if signal_number is not None and int(signal_number) in set(signal.Signals):
+        parameters["signal"] = signal.Signals(int(signal_number)).name
+    elif signal_number is not None:
+        settings.report_omission(f"there is no signal {signal_number:g}; here it is SIGKILL")
+    settings.report_lost(
+        "processes are not started again; the nearest is process_restart with a `command`", "recoverCmd"
+    )
+    return [("process_kill", parameters)]
+
+
+def _translate_disk_fill(settings: SourceNode) -> list[TranslatedFault]:
+    return [("disk_fill", {"path": _take_directory(settings), "bytes": settings.size("size") or 0})]
+
+
+def _translate_disk_payload(settings: SourceNode) -> list[TranslatedFault]:
+    settings.report_approximated("the disk is busy for the whole step, not for this many bytes", "size")
+    workers = settings.number("payload-process-num") or 1
+    return [("disk_io_load", {"path": _take_directory(settings), "workers": workers})]
+
+
+def _take_directory(settings: SourceNode) -> str:
+    path = settings.text("path", default="/tmp")
+    directory = path.rpartition("/")[0] or path
+    if directory != path:
+        settings.report_decision(f"a file of its own is used, in {directory}", "path")
+    return directory
+
+
+_ACTION_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFault]]]] = {
+    "stress-cpu": translate_cpu_stressor,
+    "stress-mem": lambda settings: [("memory_pressure", memory_pressure_parameters(settings))],
+    "disk-fill": _translate_disk_fill,
+    "disk-read-payload": _translate_disk_payload,
+    "disk-write-payload": _translate_disk_payload,
+    "network-delay": _translate_delay,
+    "network-loss": lambda settings: [
+        (
+            "packet_loss",
+            {**_take_packet_filter(settings), "percent": settings.number("percent"), "direction": "outgoing"},
+        )
+    ],
+    "network-corrupt": _netem_percent_translator("corruptPercent"),
+    "network-duplicate": _netem_percent_translator("duplicatePercent"),
+    "network-partition": _translate_partition,
+    "network-bandwidth": lambda settings: [
+        (
+            "network_bandwidth",
+            {**_take_packet_filter(settings), "kilobytesPerSecond": take_rate(settings), "direction": "outgoing"},
+        ),
+    ],
+    "network-down": lambda settings: [("partition", _take_packet_filter(settings))],
+    "process": _translate_process,
+}
+
+_ALTERNATIVES: Final = {
+    "clock": "clock_offset, which starts a command with another clock",
+    "http": "a proxy of the node with faults such as latency or http_abort",
+    "network": "`load`, which sends requests",
+    "network-dns": "dns_failure, which makes every lookup fail",
+    "redis": "a fault on a proxy to the server, such as connection_refused",
+    "kafka": "a fault on a proxy to the brokers, such as kafka_error",
+}
+"""Alternatives to unsupported actions, keyed by the action or by its first word."""

@@ -1,0 +1,239 @@
+"""Translation of Kubernetes metadata and pod selectors into the step fields that select targets.
+
+A *placement* is a mapping of such fields, for example `{"targetPods": ...}`. A *quantity* says how many of the matching
+pods are affected: `{"count": n}`, `{"percent": p}`, or an empty mapping for one pod.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from raftchaos.importers.builder import TranslatedFault, hosts_parameter
+from raftchaos.importers.ignored_fields import IgnoredField
+from raftchaos.importers.source_document import SourceNode
+
+PLACEHOLDER_SELECTOR: Final = {"app": "set-the-label"}
+"""A selector that matches no pod. It replaces an untranslatable selector, so that the fault cannot hit every pod."""
+
+_LABEL_REQUIREMENT: Final = re.compile(r"([\w./-]+)\s*(?:\s+in\s*\(([^)]*)\)|==?\s*([^\s,=]+))")
+"""One requirement of a label selector: `app=shop`, `app == shop` or `app in (shop, cart)`."""
+
+_HOSTNAME_LABEL: Final = "kubernetes.io/hostname"
+"""The label that holds the name of a Kubernetes node."""
+
+
+def take_name_and_namespace(source: SourceNode, default: str) -> tuple[str, str]:
+    """Return the name and the namespace of a resource. `default` stands in for a missing name."""
+    metadata = source.child("metadata")
+    name = metadata.text("name", "generateName", default=default)
+    namespace = metadata.text("namespace")
+    annotations = metadata.child("annotations")
+    annotations.expect_value(
+        "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
+    )
+    annotations.ignore(IgnoredField.METADATA)
+    metadata.ignore(IgnoredField.METADATA)
+    return name, namespace or "default"
+
+
+def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str], **quantity: int) -> dict[str, Any]:
+    """Return the placement for the pods that have `labels`. Without labels, it selects no pod.
+
+    If there are several namespaces or label values, a percentage applies to each of them. A count applies only to the
+    first, and the others are reported as lost.
+
+    Args:
+        labels: A mapping, or a selector such as `app=shop,tier=web`.
+    """
+    selector = parse_labels(labels) or dict(PLACEHOLDER_SELECTOR)
+    target_pods: dict[str, Any] = {"namespace": namespaces or "default", "selector": selector, **quantity}
+    for fields, name in ((target_pods, "namespace"), *((selector, name) for name in selector)):
+        if isinstance(fields[name], list) and "percent" not in quantity:
+            first, *others = fields[name]
+            fields[name] = first
+            if others:
+                source.report_omission(
+                    f"only pods with {name}={first}; a step of its own can do the same to {others[0]}"
+                )
+    return {"targetPods": target_pods}
+
+
+def parse_labels(selector: object) -> dict[str, Any]:
+    """Parse a mapping or a selector string into labels. `app in (shop, cart)` yields a list of values.
+
+    The result is empty if the selector has any other kind of requirement.
+    """
+    if isinstance(selector, Mapping):
+        return {
+            str(name): (value or PLACEHOLDER_SELECTOR["app"]) if isinstance(value, list) else str(value)
+            for name, value in selector.items()
+        }
+    labels: dict[str, Any] = {}
+    text = str(selector or "")
+    if _LABEL_REQUIREMENT.sub("", text).strip(" ,"):
+        return {}  # Dropping a requirement such as `app!=shop` would select more pods.
+    for name, alternatives, value in _LABEL_REQUIREMENT.findall(text):
+        if alternatives:
+            values = [word.strip() for word in alternatives.split(",")]
+            labels[name] = values if len(values) > 1 else values[0]
+        else:
+            labels[name] = value
+    return labels
+
+
+def take_chaos_mesh_placement(spec: SourceNode, namespace: str) -> dict[str, Any]:
+    """Consume the `selector`, `mode` and `value` of a Chaos Mesh resource, and return its placement."""
+    selector = spec.child("selector")
+    if "labelSelectors" in spec:  # Authors often indent this field one level too little.
+        selector.put("labelSelectors", spec.take("labelSelectors"))
+    fields = selector.child("fieldSelectors")
+    if name := fields.text("metadata.name"):
+        selector.put("pods", dict.fromkeys(selector.texts("namespaces", "namespace") or [namespace], name))
+    if node := fields.text("spec.nodeName"):
+        selector.put("nodes", [node])
+    quantity = take_quantity(spec, "one")
+    by_name = selector.mapping("pods")
+    if by_name:
+        for unused_field in selector.remaining_names:
+            selector.report_approximated("the pods are named, so this selects nothing", unused_field)
+        placement = _placement_by_name(selector, by_name, quantity)
+    else:
+        placement = _placement_by_labels(selector, namespace, quantity, complete=not fields.remaining_names)
+    if names := spec.texts("containerNames"):
+        placement["targetPods"]["container"] = names[0]
+        if names[1:]:
+            spec.report_omission(f"only the container {names[0]}, not {', '.join(names[1:])}")
+    return placement
+
+
+def _placement_by_name(
+    selector: SourceNode, by_name: Mapping[str, object], quantity: Mapping[str, int]
+) -> dict[str, Any]:
+    """Return the placement for pods that are listed by namespace and name. Only the first namespace is used."""
+    (namespace, names), *others = by_name.items()
+    if others:
+        selector.report_omission(f"only the pods of {namespace}; a step of its own can do the same in {others[0][0]}")
+    pod_names = [str(name) for name in (names if isinstance(names, list) else [names])]
+    if quantity == {"percent": 100} or len(pod_names) == 1:
+        quantity = {}
+    elif not quantity:
+        quantity = {"count": 1}
+    return {"targetPods": {"namespace": str(namespace), "names": pod_names, **quantity}}
+
+
+def _placement_by_labels(
+    selector: SourceNode, namespace: str, quantity: Mapping[str, int], *, complete: bool
+) -> dict[str, Any]:
+    """Return the placement for pods that are selected by their labels and by those of their nodes.
+
+    Args:
+        complete: False if the source document has further criteria that could not be translated.
+    """
+    namespaces = selector.texts("namespaces", "namespace") or [namespace]
+    node_labels = parse_labels(selector.mapping("nodeSelectors"))
+    node_names = selector.texts("nodes")
+    if node_names:
+        node_labels[_HOSTNAME_LABEL] = node_names[0]
+    if node_names[1:]:
+        selector.report_omission(
+            f"only the pods on {node_names[0]}; a step of its own can do the same on {node_names[1]}"
+        )
+    labels, labels_complete = _take_labels(selector)
+    placement = pod_placement(selector, labels, namespaces, **quantity)
+    if not labels and complete and labels_complete:
+        del placement["targetPods"]["selector"]  # As in Chaos Mesh, this selects every pod of the namespace.
+    elif not labels:
+        selector.report_omission("no labels are left to select pods by: set them in `targetPods`")
+    if node_labels:
+        placement["targetPods"]["nodeSelector"] = node_labels
+    return placement
+
+
+def take_quantity(spec: SourceNode, default_mode: str) -> dict[str, int]:
+    """Consume the `mode` and `value` of a Chaos Mesh resource, and return the quantity."""
+    mode = spec.choice("mode", ("one", "all", "fixed", "fixed-percent", "random-max-percent"), default_mode)
+    if mode in ("one", "all"):
+        spec.report_approximated(f"the mode {mode} has no value, there or here", "value")
+        return {"percent": 100} if mode == "all" else {}
+    count = int(spec.number("value") or 1)
+    if mode == "random-max-percent":
+        spec.report_decision(f"always {count} % of them, not a random share up to that", "mode")
+    return {"count": count} if mode == "fixed" else percent_quantity(spec, count, "value")
+
+
+def percent_quantity(source: SourceNode, percent: float, name: str) -> dict[str, int]:
+    """Return the quantity for a percentage of pods or nodes, with a remark on the field `name` about rounding."""
+    if percent < 100:
+        source.report_decision(f"{percent:g} % are rounded down there, and up here: this may be one more", name)
+    return {"percent": int(percent)}
+
+
+def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
+    """Consume a selector's labels. Return them, and whether they express the whole selection."""
+    label_selectors = selector.take("labelSelectors")
+    labels = parse_labels(label_selectors)
+    complete = bool(labels or not label_selectors)
+    for rule in selector.children("expressionSelectors"):
+        values = rule.texts("values")
+        if (operator := rule.text("operator")) == "In" and values:
+            labels[rule.text("key")] = values if values[1:] else values[0]
+        else:
+            rule.report_lost(
+                f"pods are selected by the values of labels, not by {operator}; without it, more are selected"
+            )
+            complete = False
+    selector.expect_value("podPhaseSelectors", ["Running"], otherwise="only running pods are selected")
+    if "annotationSelectors" in selector:
+        selector.report_lost("pods are selected by labels and names only; this selects more", "annotationSelectors")
+        complete = False
+    for name in [name for name in selector.remaining_names if isinstance(selector.peek(name), str)]:
+        labels[name] = selector.text(name)  # Authors often indent labels one level too little.
+    return labels, complete
+
+
+def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str, Any]) -> list[TranslatedFault]:
+    """Store the `port` of HTTP faults in `placement`, and return the faults without it."""
+    if faults:
+        placement["targetPods"]["port"] = faults[0][1]["port"]
+    return [
+        (type_, {name: value for name, value in parameters.items() if name != "port"}) for type_, parameters in faults
+    ]
+
+
+def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, Any]]:
+    """Return the `hosts_parameter` and `ports` parameters of a network fault, with one mapping per port.
+
+    The hosts are the external targets, and the guessed service names of the target pods.
+    """
+    hosts_by_port: dict[int, list[str]] = {}
+    for host, port in map(split_host_port, spec.texts("externalTargets")):
+        hosts_by_port.setdefault(port, []).append(host)
+    if "target" in spec:
+        host_names = hosts_by_port.setdefault(0, [])
+        target = spec.child("target")
+        target.expect_value("mode", "all", otherwise="the other end is all of these pods")
+        selector = target.child("selector")
+        namespaces = selector.texts("namespaces", "namespace") or [namespace]
+        label_values = list(parse_labels(selector.take("labelSelectors")).values())
+        if label_values:
+            names = [f"{label_values[0]}.{target_namespace}" for target_namespace in namespaces]
+            host_names += names
+            selector.report_omission(f"the other end is a host here: is {', '.join(names)} the service of these pods?")
+        else:
+            if not host_names:
+                host_names.append("set-the-hosts.invalid")
+            selector.report_omission("which hosts these pods have is not known here: set `hosts`")
+    return [
+        {**hosts_parameter(host_names), **({"ports": port} if port else {})}
+        for port, host_names in hosts_by_port.items()
+    ] or [{}]
+
+
+def split_host_port(address: str) -> tuple[str, int]:
+    """Split an address or URL into its host or network and its port. The port is 0 if there is none."""
+    scheme, _, authority = address.rpartition("://")
+    authority = authority.partition("/")[0] if scheme else authority
+    host, _, port = authority.rpartition(":")
+    return (host, int(port)) if host and ":" not in host and port.isdecimal() else (authority, 0)

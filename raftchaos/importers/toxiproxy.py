@@ -1,0 +1,107 @@
+"""The translator for toxiproxy's configuration file, and for its state as `GET /proxies` returns it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from raftchaos.api.toxiproxy.errors import internal_proxy_name
+from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, STANDARD_ATTRIBUTES, parse_toxic, with_attributes
+from raftchaos.errors import UsageError
+from raftchaos.importers.builder import DEFAULT_DURATION_SECONDS, ExperimentBuilder, TranslatedFault
+from raftchaos.importers.ignored_fields import IgnoredField
+from raftchaos.importers.source_document import SourceNode
+from raftchaos.importers.units import parse_number
+
+_TOXIC_ONLY_PARAMETERS: Final = ("order", "data")
+"""Parameters that only toxics have. In an experiment, faults apply in the order in which they are listed."""
+
+
+def translate(source: SourceNode) -> list[dict[str, Any]]:
+    """Return an experiment with the equivalent faults or, if there are none, the proxies as peer configuration."""
+    source.ignore(IgnoredField.TOXIPROXY)
+    by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
+    proxy_nodes = (
+        source.children("proxies")
+        or source.children("")
+        or [_take_named_proxy(by_name, name) for name in by_name.remaining_names]
+    )
+    proxies = []
+    faults = []
+    for proxy in proxy_nodes:
+        name = internal_proxy_name(proxy.text("name"))
+        settings = {"name": name, "listen": proxy.text("listen"), "upstream": proxy.text("upstream")}
+        proxy.ignore(IgnoredField.TOXIPROXY)
+        if not proxy.flag("enabled", default=True):
+            faults += disabled_proxy_faults(name)
+        for toxic in proxy.children("toxics"):
+            faults += translate_toxic(toxic, name)
+        proxies.append(settings)
+    if not faults:
+        source.report_decision(
+            "these are proxies, not experiments: for the config file of a peer (`raftchaos peer --config`)"
+        )
+        return [{"proxies": proxies}]
+    for proxy, settings in zip(proxy_nodes, proxies, strict=True):
+        proxy.report_decision(
+            "needed on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings)
+        )
+    source.report_decision(f"toxics last until they are removed; these faults last {DEFAULT_DURATION_SECONDS:g} s")
+    experiment = ExperimentBuilder("toxics")
+    experiment.add_faults("toxics", faults, 0, DEFAULT_DURATION_SECONDS, {})
+    return experiment.build(source)
+
+
+def _take_named_proxy(proxies: SourceNode, name: str) -> SourceNode:
+    proxy = proxies.child(name)
+    proxy.put("name", proxy.peek("name") or name)
+    return proxy
+
+
+def disabled_proxy_faults(proxy: str) -> list[TranslatedFault]:
+    """Return the faults that imitate a disabled toxiproxy proxy."""
+    return [
+        ("connection_refused", {"proxy": proxy}),
+        *((fault.type, {"proxy": proxy, **fault.parameters}) for fault in DISABLING_FAULTS[1:]),
+    ]
+
+
+def translate_toxic(toxic: SourceNode, proxy: str) -> list[TranslatedFault]:
+    """Return the fault that is equivalent to a toxic. An invalid toxic is reported as lost and yields no fault."""
+    toxic.ignore(IgnoredField.LABEL)
+    body = {name: toxic.take(name) for name in ("type", "stream", "toxicity") if name in toxic}
+    attributes = toxic.child("attributes")
+    attribute_names = STANDARD_ATTRIBUTES.get(str(body.get("type")), attributes.remaining_names)
+    body["attributes"] = {name: attributes.take(name) for name in attribute_names if name in attributes}
+    try:
+        return faults_for_toxic_body(body, proxy)
+    except UsageError as error:
+        toxic.report_lost(error.message)
+        return []
+
+
+def faults_for_toxic_body(body: Mapping[str, Any], proxy: str) -> list[TranslatedFault]:
+    """Return the fault for the body of a request that creates a toxic. Numbers may be given as strings.
+
+    Raises:
+        UsageError: The body does not describe a valid toxic.
+    """
+    attributes = body.get("attributes")
+    if isinstance(attributes, Mapping):
+        attributes = {
+            name: value if parse_number(value) is None else parse_number(value) for name, value in attributes.items()
+        }
+        body = {**body, "attributes": attributes}
+    [fault] = with_attributes(parse_toxic(body), body).faults()
+    parameters = {name: value for name, value in fault.parameters.items() if name not in _TOXIC_ONLY_PARAMETERS}
+    if parameters.get("probability") == 1:
+        del parameters["probability"]
+    return [(fault.type, {"proxy": proxy, **parameters})]
+
+
+def is_configuration(source: SourceNode) -> bool:
+    """Return whether the document is a list of toxiproxy proxies, or a mapping from names to proxies."""
+    proxies = source.peek("") or source.peek("proxies")
+    by_name = proxies if isinstance(proxies, dict) else {name: source.peek(name) for name in source.remaining_names}
+    candidates = proxies if isinstance(proxies, list) else list(by_name.values())
+    return bool(candidates) and all(isinstance(candidate, dict) and "upstream" in candidate for candidate in candidates)

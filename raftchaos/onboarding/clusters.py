@@ -1,0 +1,53 @@
+"""Detection of clustered dependencies: Kafka, Redis Cluster and Redis Sentinel.
+
+These servers announce the addresses of other servers to their clients, so the clients would bypass a single proxy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from raftchaos.address import parse_service
+from raftchaos.onboarding.dependencies import service_at
+
+_TIMEOUT_SECONDS: Final = 3.0
+_COMMON_REDIS_PORTS: Final = (*range(6379, 6400), *range(7000, 7010))
+_REDIS_INFO_COMMAND: Final = b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n"
+_REDIS_CLUSTER_MODES: Final = {b"cluster": "Redis Cluster", b"sentinel": "Redis Sentinel"}
+_EXTRA_KAFKA_PORTS: Final = (19092, 29092)
+"""The ports that typical Compose files use for additional Kafka listeners."""
+_CLUSTER_KINDS_BY_PORT: Final = {9092: "Kafka", 26379: "Redis Sentinel"}
+"""The clusters that are recognized by port alone, because a server may not respond without a password."""
+
+
+async def detect_clusters(addresses: Iterable[str]) -> dict[str, str]:
+    """Return the kind of cluster, such as "Redis Cluster", for each address that belongs to one."""
+    addresses = list(addresses)
+    kinds = await asyncio.gather(*map(_detect_cluster_kind, addresses))
+    return {address: kind for address, kind in zip(addresses, kinds, strict=True) if kind}
+
+
+async def _detect_cluster_kind(address: str) -> str:
+    """Return the kind of cluster at `address`, or an empty string if there is none.
+
+    Only servers that appear to be Redis are queried, because other servers would log an error.
+    """
+    host, port, https = parse_service(address)
+    if https or port in _CLUSTER_KINDS_BY_PORT:
+        return _CLUSTER_KINDS_BY_PORT.get(port, "")
+    service = await asyncio.to_thread(service_at, host, port)
+    if service == "Kafka" or "kafka" in host or (not service and port in _EXTRA_KAFKA_PORTS):
+        return "Kafka"
+    if service == "Redis" or (not service and port in _COMMON_REDIS_PORTS):
+        with contextlib.suppress(OSError, TimeoutError):
+            async with asyncio.timeout(_TIMEOUT_SECONDS):
+                reader, writer = await asyncio.open_connection(host, port)
+                with contextlib.closing(writer):
+                    writer.write(_REDIS_INFO_COMMAND)
+                    mode_match = re.search(rb"_mode:(\w+)", await reader.read(4096))
+                    return _REDIS_CLUSTER_MODES.get(mode_match[1], "") if mode_match else ""
+    return ""

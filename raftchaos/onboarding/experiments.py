@@ -1,0 +1,228 @@
+"""Generation of the proxies and first experiments that `raftchaos init` writes.
+
+Each dependency gets one proxy, and one experiment for each of four failure modes: slow, hanging, down and flapping.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import re
+from collections.abc import Iterable, Set
+from typing import Any, Final, NamedTuple
+
+from msgspec import ValidationError, convert
+
+from raftchaos import limits
+from raftchaos.address import HTTPS, format_address, parse_address, parse_port_range, parse_service
+from raftchaos.errors import UsageError
+from raftchaos.model.schema.names import is_name
+from raftchaos.model.schema.values import StatusPattern
+from raftchaos.onboarding.dependencies import service_at
+from raftchaos.onboarding.service import Service, reject_unix_socket
+
+Json = dict[str, Any]
+
+_PROXY_PORTS: Final = range(10_000, 20_000)
+"""The ports for proxies, which lie below the kernel's ephemeral range."""
+_CLUSTER_PORT_COUNT: Final = 12
+"""The number of ports reserved for a cluster's servers: twice the size of the smallest Redis Cluster."""
+
+
+class PlannedProxy(NamedTuple):
+    """A proxy between the service and one of its dependencies."""
+
+    name: str
+    listen: str
+    upstream: str
+    cluster: str = ""
+    """The port range for the servers that the dependency announces, or empty if it is not a cluster."""
+
+    def to_config(self) -> Json:
+        """Return the proxy as an entry of the peer's configuration file."""
+        return {key: value for key, value in self._asdict().items() if value}
+
+
+class HealthCriteria(NamedTuple):
+    """The conditions that a healthy response of the service meets."""
+
+    status: int | str
+    """The expected HTTP status, such as 200, or a class such as "2xx"."""
+    below_ms: int
+    """The time within which the complete response must arrive."""
+
+
+class _ExperimentTemplate(NamedTuple):
+    """The template of an experiment that is generated for every dependency."""
+
+    name: str
+    question: str
+    """The experiment's description, with `{}` as a placeholder for the dependency's name."""
+    fault: str
+    seconds: int
+    parameters: Json
+
+
+_TEMPLATES: Final = (
+    _ExperimentTemplate(
+        "slow", "Is the service fast enough while {} responds 200 ms late?", "latency", 30, {"latencyMs": 200}
+    ),
+    _ExperimentTemplate(
+        "hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}
+    ),
+    # Unlike connection_refused, reset_peer also closes open connections, so a connection pool notices it.
+    _ExperimentTemplate("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
+    _ExperimentTemplate(
+        "flapping",
+        "Does the service stay stable while {} goes down and comes back again and again?",
+        "reset_peer",
+        40,
+        {"pulse": {"activeSeconds": 5, "dormantSeconds": 5}},
+    ),
+)
+_MAX_DEPENDENCY_NAME_LENGTH: Final = limits.MAX_NAME_LENGTH - len("-flapping") - len("-100")
+
+
+def parse_status(text: str) -> int | str:
+    """Parse an HTTP status such as 200, or a class such as 2xx.
+
+    Raises:
+        UsageError: The text is neither.
+    """
+    try:
+        status: int | str = convert(int(text) if text.isdecimal() else text.lower(), StatusPattern)
+    except ValidationError:
+        raise UsageError(
+            f"found the status {text[:20]!r}, expected one from 200 to 599, or a class such as 2xx"
+        ) from None
+    return status
+
+
+def parse_dependency(text: str) -> tuple[str, str]:
+    """Parse `[NAME=]HOST:PORT` or `[NAME=]https://HOST` into a name and an address. A missing name is derived.
+
+    Raises:
+        UsageError: The name or the address is invalid.
+    """
+    name, _, address = text.strip().rpartition("=")
+    reject_unix_socket(
+        address, "a proxy relays TCP: let the service connect to a port, such as 127.0.0.1:5432 for PostgreSQL"
+    )
+    host, port, https = parse_service(address, what="a dependency")
+    # api.stripe.com becomes "stripe".
+    name = name or _default_name(".".join(host.split(".")[-2:]) if https else host, port)
+    if not is_name(name) or len(name) > _MAX_DEPENDENCY_NAME_LENGTH:
+        rule = f"at most {_MAX_DEPENDENCY_NAME_LENGTH} lower-case letters, digits and inner hyphens"
+        raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
+    scheme = HTTPS if https else ""
+    return name, scheme + format_address(host, port)
+
+
+def _default_name(host: str, port: int) -> str:
+    """Name a dependency after its kind of service, or else the first label of its host name, or else its port."""
+    name = service_at(host, port)
+    if not name and not re.fullmatch(r"[0-9.]+|.*:.*|localhost", host):
+        name = host.partition(".")[0]
+    return (
+        re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_MAX_DEPENDENCY_NAME_LENGTH].strip("-") or f"port-{port}"
+    )
+
+
+def plan_proxies(
+    dependencies: Iterable[tuple[str, str]],
+    host: str,
+    busy_ports: Set[int],
+    existing: Iterable[PlannedProxy] = (),
+    clusters: Set[str] = frozenset(),
+) -> list[PlannedProxy]:
+    """Return a proxy for each dependency, on a free port that is easy to remember, such as 16379 for 6379.
+
+    Args:
+        dependencies: The name and the address of each dependency.
+        host: The local address on which the proxies listen.
+        busy_ports: The ports that are already in use.
+        existing: Proxies from an earlier configuration. They stay unchanged, because the service already uses them.
+        clusters: The addresses of clustered dependencies, which also get ports for their servers.
+    """
+    existing_by_upstream = {proxy.upstream: proxy for proxy in existing}
+    names_by_upstream = {upstream: name for name, upstream in dependencies}
+    reserved_ports = {parse_address(proxy.listen)[1] for proxy in existing_by_upstream.values()} | busy_ports
+    # A dependency that is down now will need its port again.
+    reserved_ports |= {parse_service(upstream)[1] for upstream in (*existing_by_upstream, *names_by_upstream)}
+    reserved_ports |= {
+        port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_port_range(proxy.cluster)[1]
+    }
+    planned: dict[str, PlannedProxy] = {}
+    for upstream, name in names_by_upstream.items():
+        proxy = existing_by_upstream.get(upstream)
+        if proxy is None:
+            upstream_port = parse_service(upstream)[1]
+            candidate_ports = (
+                _PROXY_PORTS[(upstream_port + offset) % len(_PROXY_PORTS)] for offset in range(len(_PROXY_PORTS))
+            )
+            cluster_port_count = _CLUSTER_PORT_COUNT if upstream in clusters else 0
+            port = next(
+                port
+                for port in candidate_ports
+                if reserved_ports.isdisjoint(range(port, port + cluster_port_count + 1))
+            )
+            reserved_ports.update(range(port, port + cluster_port_count + 1))
+            cluster = f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else ""
+            candidate_names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
+            used_names = {
+                used_name
+                for other in (*planned.values(), *existing_by_upstream.values())
+                for used_name in _reserved_names(other.name, other.cluster)
+            }
+            free_name = next(name for name in candidate_names if used_names.isdisjoint(_reserved_names(name, cluster)))
+            proxy = PlannedProxy(free_name, format_address(host, port), upstream, cluster)
+        planned[proxy.name] = proxy
+    return list(planned.values())
+
+
+def _reserved_names(name: str, cluster: str) -> list[str]:
+    """Return the names that a proxy occupies: its own, and one for each port of its cluster range."""
+    server_count = len(parse_port_range(cluster)[1]) if cluster else 0
+    return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]
+
+
+def generate_experiments(
+    service: Service, criteria: HealthCriteria, node: str, planned_proxies: Iterable[PlannedProxy]
+) -> dict[str, Json]:
+    """Return an experiment for each combination of proxy and template, keyed by its name."""
+    probe = _health_probe(service, criteria)
+    return {
+        f"{proxy.name}-{template.name}": {
+            "apiVersion": "raftchaos.io/v1",
+            "kind": "ChaosOrchestration",
+            "metadata": {"name": f"{proxy.name}-{template.name}"},
+            "spec": {
+                "description": template.question.format(proxy.name),
+                "targetNodes": {"names": [node]},
+                "steadyState": [probe],
+                "steps": [
+                    {
+                        "name": f"{proxy.name} {template.name}",
+                        "scenario": template.fault,
+                        "durationSeconds": template.seconds,
+                        "parameters": {"proxy": proxy.name, **template.parameters},
+                    }
+                ],
+            },
+        }
+        for proxy in planned_proxies
+        for template in _TEMPLATES
+    }
+
+
+def _health_probe(service: Service, criteria: HealthCriteria) -> Json:
+    expect: Json = {"belowMs": criteria.below_ms}
+    if service.url:
+        expect = {"status": criteria.status, **expect}
+    return {
+        "name": "service",
+        "type": "http" if service.url else "tcp",
+        "parameters": {"url": service.url} if service.url else {"address": str(service)},
+        "expect": expect,
+        "timeoutSeconds": math.ceil(criteria.below_ms / 1000) + 1,
+    }

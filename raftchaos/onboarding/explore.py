@@ -1,0 +1,66 @@
+"""Generation of the first exploration (search for weak spots), which `raftchaos init` offers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import urlsplit
+
+from raftchaos.address import INSECURE, parse_service
+from raftchaos.onboarding.dependencies import SERVICES_BY_PORT
+from raftchaos.onboarding.experiments import HealthCriteria, Json, PlannedProxy
+from raftchaos.onboarding.service import Service
+
+EXPLORATION_NAME: Final = "weak-spots"
+# "" is an unknown service; a dry run shows its protocol.
+_HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
+_REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
+_DEADLINE_SECONDS: Final = 300
+
+
+def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
+    """Return why a service with these dependency addresses cannot be explored, or "" if it can."""
+    if not service.url.startswith(INSECURE):
+        return f"needs a service at an http:// URL, found {service}"
+    if len({address for address in dependencies if _may_speak_http(address)}) < 2:
+        return "needs at least two dependencies that speak HTTP or gRPC"
+    return ""
+
+
+def generate_exploration(
+    service: Service, criteria: HealthCriteria, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
+) -> Json:
+    """Return an exploration with its own load, in which each possible HTTP dependency is down or too slow."""
+    url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
+    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
+    return {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": EXPLORATION_NAME},
+        "spec": {
+            "description": "What is the least that breaks the service?",
+            "targetNodes": {"names": [node]},
+            "load": [{"name": "customers", "url": url, "requestsPerSecond": _REQUESTS_PER_SECOND}],
+            "steadyState": [
+                {"name": "service", "type": "traffic", "parameters": {"proxy": entry.name}, "expect": expect}
+            ],
+            "explore": {
+                "entry": entry.name,
+                "proxies": [proxy.name for proxy in proxies if _may_speak_http(proxy.upstream)],
+                "faults": [
+                    {"name": "down", "type": "http_error", "parameters": {"statusCode": 503}},
+                    {
+                        "name": "slow",
+                        "type": "latency",
+                        "parameters": {"latencyMs": min(2 * criteria.below_ms, 60_000)},
+                    },
+                ],
+            },
+            "safety": {"deadlineSeconds": _DEADLINE_SECONDS},
+        },
+    }
+
+
+def _may_speak_http(address: str) -> bool:
+    _, port, https = parse_service(address)
+    return https or SERVICES_BY_PORT.get(port, "") in _HTTP_SERVICES

@@ -1,0 +1,110 @@
+"""Planning of the peer that runs a new user's first experiments: its name, its ports and its proxies."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from raftchaos.address import DEFAULT_API, format_address, parse_address
+from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.files import absolute_path
+from raftchaos.onboarding.dependencies import sockets
+from raftchaos.onboarding.experiments import PlannedProxy, plan_proxies
+from raftchaos.onboarding.preflight import check_disk
+from raftchaos.onboarding.service import Service, container_address, local_address_for, process_command_lines
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedPeer:
+    """The configuration of a peer that can start on this machine in its current state."""
+
+    settings: dict[str, Any]
+    """The contents of the peer's configuration file."""
+    proxies: list[PlannedProxy]
+    """The proxies in front of the dependencies."""
+    entry: PlannedProxy | None = None
+    """The proxy in front of the service itself, if there is one."""
+
+    @property
+    def name(self) -> str:
+        """The peer's node name."""
+        return str(self.settings.get("name") or default_name())
+
+    @property
+    def listen(self) -> str:
+        """The address of the peer's API."""
+        return str(self.settings.get("listen", DEFAULT_API))
+
+
+def plan_peer(
+    service: Service,
+    dependencies: Iterable[tuple[str, str]],
+    config: Path,
+    clusters: Set[str] = frozenset(),
+    *,
+    entry: bool = False,
+) -> PlannedPeer:
+    """Plan a peer with a proxy for each dependency, at an address that the service can reach.
+
+    Args:
+        dependencies: The name and the address of each dependency.
+        config: The configuration file. If it exists, its settings are kept, because the service may already use its
+            proxies.
+        clusters: The addresses of dependencies that announce other servers.
+        entry: Whether to put a proxy in front of the service too.
+
+    Raises:
+        UsageError: The configuration file is unusable.
+        InvalidDocument: The configuration file is invalid.
+    """
+    existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
+    existing_entries = existing_settings.get("proxies", [])
+    existing_proxies = [
+        PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", ""))
+        for proxy in existing_entries
+    ]
+    container = container_address(service.port, process_command_lines()) if service.is_local else ""
+    busy_ports = {tcp_socket.local[1] for tcp_socket in sockets() if tcp_socket.remote is None}
+    dependency_proxies = plan_proxies(
+        dependencies, local_address_for(container or service.host, service.port), busy_ports, existing_proxies, clusters
+    )
+    # Only the peer's own load uses the entry proxy, so it listens on loopback.
+    entry_upstreams = [("service", format_address(service.host, service.port))] if entry else []
+    entry_proxies = plan_proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
+    proxy_entries = [
+        *existing_entries,
+        *(proxy.to_config() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
+    ]
+    settings = existing_settings or {**_name_settings(config.parent), **_port_settings(busy_ports)}
+    return PlannedPeer({**settings, "proxies": proxy_entries}, dependency_proxies, *entry_proxies)
+
+
+def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
+    """Return settings for free API and Raft ports, or no settings if the default ports are free."""
+    if not busy_ports & {parse_address(address)[1] for address in (DEFAULT_API, DEFAULT_RAFT_LISTEN)}:
+        return {}
+    port = next(port for port in range(7482, 65_534, 2) if not busy_ports & {port, port + 1})
+    return {"listen": f"127.0.0.1:{port}", "raft-listen": f"127.0.0.1:{port + 1}"}
+
+
+def _name_settings(folder: Path) -> dict[str, str]:
+    """Return settings with an unused peer name and, if necessary, a data directory.
+
+    The peer is named after the project. A number is appended if a peer of that name has ever existed, so that two
+    projects share no state. If this user has no usable state directory, as in many containers, the data is stored next
+    to the configuration file.
+    """
+    base_name = sanitize_name(absolute_path(folder).parent.name) or default_name()
+    name = base_name
+    numbers = itertools.count(2)
+    try:
+        while default_data_dir(name).exists():
+            name = f"{base_name[:58]}-{next(numbers)}"
+        usable = check_disk(default_data_dir(name)).state == "ok"
+    except (OSError, HostEnvironmentError):
+        usable = False
+    return {"name": name, **({} if usable else {"data-dir": str(absolute_path(folder) / "data")})}

@@ -1,0 +1,153 @@
+"""Preflight checks that show whether a peer can run on this machine, and which faults it could not inject.
+
+The checks need no running peer and change nothing.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import platform
+import re
+import subprocess
+from collections.abc import Iterator
+from importlib import metadata
+from pathlib import Path
+from typing import Final, Literal, NamedTuple
+
+from raftchaos.address import parse_address
+from raftchaos.agent.data_directory import disk_space_problems
+from raftchaos.config import PeerSettings
+from raftchaos.errors import HostEnvironmentError
+from raftchaos.faults.runtime import capabilities
+from raftchaos.identity.private_files import check_directory_writers
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.onboarding.dependencies import find_socket_owners, sockets
+from raftchaos.subprocesses import sandbox
+
+CheckState = Literal["ok", "limited", "failed"]
+
+_TIME_ERROR: Final = 5
+"""The return value of adjtimex(2) for a clock that is not synchronized."""
+_TIMEX_BUFFER_BYTES: Final = 512
+"""A size that exceeds `struct timex` on every architecture."""
+
+
+class Check(NamedTuple):
+    """The result of one preflight check."""
+
+    name: str
+    state: CheckState
+    """The severity: with `limited` a peer runs but lacks a feature, and with `failed` it cannot run."""
+    found: str
+    """A description of what the check observed."""
+    affects: tuple[str, ...] = ()
+    """The features that do not work."""
+    fix: str = ""
+    """Advice on how to fix the problem."""
+
+
+def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
+    """Run every check for a peer with these settings, except that of the data directory (see `check_disk`).
+
+    Args:
+        running: Whether the peer is already running. It then holds its ports, so they are not checked.
+    """
+    yield _check_python()
+    if not running:
+        yield _check_ports(settings)
+    yield _check_clock()
+    yield _check_sandbox()
+    yield from _check_capabilities()
+
+
+def _check_python() -> Check:
+    versions = f"{platform.python_version()} on {platform.system()} {platform.release()}"
+    missing = []
+    for requirement in metadata.requires("raftchaos") or []:
+        name = re.split(r"[^A-Za-z0-9._-]", requirement)[0]
+        try:
+            if "extra ==" not in requirement:
+                metadata.version(name)
+        except metadata.PackageNotFoundError:
+            missing.append(name)
+    if missing:
+        return Check(
+            "Python", "failed", f"{versions}, without {', '.join(missing)}", ("peers",), "pip install raftchaos"
+        )
+    return Check("Python", "ok", versions)
+
+
+def check_disk(data_dir: Path) -> Check:
+    """Check that a peer can store its data in `data_dir`, or can create that directory."""
+    existing_path = next(
+        existing_path for existing_path in (data_dir, *data_dir.parents) if os.path.exists(existing_path)
+    )
+    fix = "choose another folder with --data-dir, or free up disk space"
+    try:
+        if existing_path == data_dir:
+            check_directory_writers(existing_path)
+        problems = disk_space_problems(existing_path)
+        if not os.access(existing_path, os.W_OK | os.X_OK):
+            problems.append(f"this user may not write to {existing_path}")
+    except HostEnvironmentError as error:
+        problems = [error.message]
+        fix = str(error.hint)
+    except OSError as error:
+        problems = [f"cannot check {existing_path}: {error.strerror}"]
+    if problems:
+        return Check("data directory", "failed", "; ".join(problems), ("peers",), fix)
+    return Check("data directory", "ok", str(data_dir))
+
+
+def _check_ports(settings: PeerSettings) -> Check:
+    addresses = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
+    addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
+    listeners = [listener for listener in sockets() if listener.remote is None]
+    names = find_socket_owners(listeners, 0).names
+    owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
+    ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
+    conflicts = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
+    if conflicts:
+        fix = "stop it, or choose other ports with --listen, --raft-listen and in the config file"
+        return Check("ports", "failed", "; ".join(conflicts), ("peers",), fix)
+    return Check("ports", "ok", f"{', '.join(addresses)}: free")
+
+
+def _check_clock() -> Check:
+    """Check whether the kernel considers its clock synchronized."""
+    if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BUFFER_BYTES)) != _TIME_ERROR:
+        return Check("clock", "ok", "synchronised")
+    affected = ("schedules", "certificates")
+    return Check("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
+
+
+def _check_sandbox() -> Check:
+    """Check which isolation mechanisms work, by sandboxing a child process as this user's peer would."""
+    try:
+        errors_by_mechanism = sandbox.detect_protections()
+    except (OSError, subprocess.TimeoutExpired, ValueError) as error:
+        errors_by_mechanism = {"all": str(error)}
+    missing = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
+    if not missing:
+        return Check("sandbox", "ok", ", ".join(errors_by_mechanism))
+    affected = ("full isolation of probes, hooks, loads and notifiers",)
+    return Check("sandbox", "limited", f"without {', '.join(missing)}", affected, "docs/security.md, The sandbox")
+
+
+def _check_capabilities() -> Iterator[Check]:
+    """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
+    faults = list(FAULTS.values())
+    missing: dict[str, Check] = {}
+    for need in capabilities.REQUIREMENTS.values():
+        reason = capabilities.check_requirement(need.name)
+        if not reason:
+            yield Check(need.name, "ok", need.meaning)
+            continue
+        affected_faults = [fault.type for fault in faults if need.name in fault.needs]
+        check = missing.setdefault(reason, Check(need.name, "limited", reason, (), need.remedy))
+        affects = dict.fromkeys(
+            [*check.affects, *affected_faults, *([need.also_needed_for] if need.also_needed_for else [])]
+        )
+        missing[reason] = check._replace(affects=tuple(affects))
+    yield from missing.values()

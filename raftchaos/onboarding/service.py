@@ -1,0 +1,179 @@
+"""The service that a new user wants to test: parsing its address, and checking how it responds."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import re
+import socket
+import time
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import urlsplit
+
+import psutil
+
+from raftchaos.address import format_address, is_loopback, parse_address, parse_service
+from raftchaos.errors import UsageError
+from raftchaos.model.probes.base import is_url
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ResponseTimeout
+
+if TYPE_CHECKING:
+    from raftchaos.model.state.resolved import ResolvedProbe
+
+_LOOPBACK: Final = "127.0.0.1"
+_TIMEOUT_SECONDS: Final = 5.0
+"""The time allowed for a connection or a response."""
+
+
+class Service(NamedTuple):
+    """The location of the service under test."""
+
+    host: str
+    port: int
+    url: str
+    """The service's URL, or empty if it does not speak HTTP."""
+    http_assumed: bool = False
+    """Whether HTTP is only an assumption, because the user gave just HOST:PORT."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the service runs on this machine."""
+        return local_address_for(self.host, self.port) == _LOOPBACK
+
+    def __str__(self) -> str:
+        return self.url or format_address(self.host, self.port)
+
+
+class ServiceObservation(NamedTuple):
+    """The outcome of a single request to the service."""
+
+    status: int = 0
+    """The HTTP status, or 0 if there was no HTTP response."""
+    milliseconds: float = 0
+    problem: str = ""
+    """The reason why there was no HTTP response."""
+
+
+def parse_service_location(text: str) -> Service:
+    """Parse the service's URL or HOST:PORT.
+
+    Raises:
+        UsageError: The text is neither.
+    """
+    text = text.strip()
+    reject_unix_socket(
+        text, "probes connect over TCP: name the web server in front of it, or let it also listen on a port"
+    )
+    url = text
+    http_assumed = False
+    if "://" not in text:
+        address, slash, _ = text.partition("/")
+        parse_address(address, what="the service")
+        url = f"http://{text}{'' if slash else '/'}"
+        http_assumed = not slash
+    if not is_url(url):
+        raise UsageError(f"found {text[:80]!r} for the service, expected a URL such as http://127.0.0.1:8080/")
+    parts = urlsplit(url)
+    return Service(str(parts.hostname), parts.port or (443 if parts.scheme == "https" else 80), url, http_assumed)
+
+
+def reject_unix_socket(text: str, hint: str) -> None:
+    """Raise `UsageError` if `text` is the path of a Unix socket."""
+    if re.match(r"/|\./|unix:|http\+unix:", text):
+        raise UsageError(f"found the Unix socket {text[:80]!r}, expected a TCP port", hint=hint)
+
+
+async def observe_service(service: Service) -> tuple[Service, ServiceObservation]:
+    """Send one request to the service, and return the service and the outcome.
+
+    If HTTP was only assumed and the service does not speak it, the returned service has no URL.
+    """
+    from raftchaos.model.probes.http import HttpParameters
+    from raftchaos.probes.access import DirectAccess
+    from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+    from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
+
+    client = ServiceClient(DirectAccess(ProbePolicy()))
+    started_at = time.monotonic()
+    try:
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            try:
+                response = await client.fetch(HttpParameters(url=service.url), service.url)
+                return service, ServiceObservation(response.status, 1000 * (time.monotonic() - started_at))
+            except ServiceUnreachableError as error:
+                problem = describe_failure(error.failure)
+            if service.http_assumed:
+                await client.check_connection(service.host, service.port)
+                return service._replace(url=""), ServiceObservation(
+                    problem="it accepts connections, and does not speak HTTP"
+                )
+    except (ProbeUnavailableError, ServiceUnreachableError) as error:
+        problem = describe_failure(error.failure)
+    except TimeoutError:
+        problem = describe_failure(ResponseTimeout(_TIMEOUT_SECONDS))
+    return service, ServiceObservation(problem=problem)
+
+
+async def check_readiness(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
+    """Return the current problems: a failure of the service's probe, and any unreachable dependencies."""
+    from raftchaos.probes.base import ProbePolicy
+    from raftchaos.probes.runner import create_prober, run_probe_once
+
+    failure = (await run_probe_once(probe.name, probe, create_prober(probe, ProbePolicy()))).failure
+    service_problem = ""
+    if failure is not None:
+        service_problem = (
+            f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
+        )
+    dependency_problems = await asyncio.gather(*map(_check_reachable, dependencies))
+    return [problem for problem in (service_problem, *dependency_problems) if problem]
+
+
+async def _check_reachable(address: str) -> str:
+    """Return why this machine cannot connect to `address`, or "" if it can."""
+    from raftchaos.probes.access import DirectAccess
+    from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+    from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
+
+    client = ServiceClient(DirectAccess(ProbePolicy(allow_link_local=True)))
+    try:
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            await client.check_connection(*parse_service(address)[:2])
+    except (ProbeUnavailableError, ServiceUnreachableError) as error:
+        return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
+    except TimeoutError:
+        return f"a proxy cannot relay to {address} from here: no answer"
+    return ""
+
+
+def local_address_for(host: str, port: int) -> str:
+    """Return the address at which a service on `host` can reach this machine. It is loopback for a local service."""
+    with contextlib.suppress(OSError):
+        address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+        family, _, _, _, remote_address = min(address_infos, key=lambda address_info: address_info[0] != socket.AF_INET)
+        with socket.socket(family, socket.SOCK_DGRAM) as route:
+            route.connect(remote_address)  # Connecting a UDP socket selects a route without sending anything.
+            local_host = str(route.getsockname()[0])
+        if not is_loopback(local_host) and local_host != remote_address[0]:
+            return local_host
+    return _LOOPBACK
+
+
+def container_address(port: int, command_lines: Iterable[Sequence[str]]) -> str:
+    """Return the address of the container that publishes `port` on this machine, or "" if there is none.
+
+    The address is taken from the command line of the matching docker-proxy process.
+    """
+    for arguments in command_lines:
+        options = dict(itertools.pairwise(arguments))
+        if arguments and arguments[0].endswith("docker-proxy") and options.get("-host-port") == str(port):
+            return options.get("-container-ip", "")
+    return ""
+
+
+def process_command_lines() -> list[list[str]]:
+    """Return the command lines of all processes that are visible to this user."""
+    return [process.info["cmdline"] for process in psutil.process_iter(["cmdline"]) if process.info["cmdline"]]

@@ -1,0 +1,196 @@
+"""Authorization of experiments: records who applied a resource, and checks that user's rights in Kubernetes.
+
+The API server reveals the user only to the admission webhook, which records the user in the applied-by annotation. Any
+editor of the resource can write that annotation, so it is signed with an HMAC. The key is the secret part of the
+webhook's URL path. The operators generate it, and only Kubernetes administrators can read it.
+
+`ExperimentAuthorizer` asks the API server whether that user may affect the experiment's pods and nodes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from datetime import datetime
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.errors import Refused
+from raftchaos.hints import RunCommand
+from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, Json, build_access_review, describe_denial, is_allowed
+from raftchaos.model.state.impersonation import MAX_GROUPS, Impersonation
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.validation import analyze_experiment
+from raftchaos.records.record import Count, Record, from_plain, to_plain
+
+APPLIED_BY_ANNOTATION: Final = "raftchaos.io/applied-by"
+_MAX_CREATION_SKEW_MS: Final = 300_000
+"""The maximum difference between the time of a record and the creation time of its resource.
+
+A resource has no UID yet when it is created, so only the time distinguishes its record from that of an earlier resource
+with the same name. The two times come from different clocks.
+"""
+
+
+class AppliedByRecord(Record, frozen=True):
+    """The content of the applied-by annotation. The field names are its JSON keys."""
+
+    who: Impersonation
+    """The user who last changed the spec."""
+    spaces: Annotated[tuple[str, ...], Meta(min_length=1)]
+    """The namespaces that the experiment affects. An empty string stands for all namespaces."""
+    scenarios: str
+    """A hash of the scenarios that the steps name, because changing a scenario changes the experiment."""
+    at_ms: Count
+    resource: str
+    """The UID of the resource, or an empty string if it did not have one yet."""
+
+
+def parse_user_info(user_info: Mapping[str, Any]) -> Impersonation | None:
+    """Convert the `userInfo` of an admission request, or return None if the name is too long.
+
+    Groups and extra values that exceed the limits are dropped, which can only reduce the user's rights.
+    """
+    groups = [group for group in user_info.get("groups") or () if len(group) <= limits.MAX_CALLER_LENGTH]
+    extra = {
+        key: [value for value in values if len(value) <= limits.MAX_CALLER_LENGTH]
+        for key, values in (user_info.get("extra") or {}).items()
+    }
+    try:
+        return from_plain(
+            {
+                "user": user_info["username"],
+                "uid": user_info.get("uid") or "",
+                "groups": groups[:MAX_GROUPS],
+                "extra": extra,
+            },
+            Impersonation,
+        )
+    except ValueError:
+        return None
+
+
+def hash_scenarios(scenarios: Iterable[Json]) -> str:
+    """Return a SHA-256 hash of the names and specs of scenarios, regardless of their order."""
+    names_and_specs = sorted((scenario["metadata"]["name"], scenario["spec"]) for scenario in scenarios)
+    return hashlib.sha256(json.dumps(names_and_specs, sort_keys=True).encode()).hexdigest()
+
+
+def encode_applied_by(record: AppliedByRecord, manifest: Json, key: str) -> str:
+    """Return the signed annotation that binds a record to a resource."""
+    fields = to_plain(record)
+    return json.dumps({**fields, "seal": _sign(manifest, fields, key)}, sort_keys=True)
+
+
+def verify_applied_by(manifest: Json, key: str) -> AppliedByRecord | None:
+    """Return the record in a resource's applied-by annotation, or None if there is no valid one.
+
+    The annotation is missing if no operator was running when the resource was applied. It is invalid if it is forged,
+    or was made for a different spec or resource.
+    """
+    try:
+        fields = json.loads((manifest["metadata"].get("annotations") or {})[APPLIED_BY_ANNOTATION])
+        signature = fields.pop("seal")
+        if not key or not hmac.compare_digest(signature, _sign(manifest, fields, key)):
+            return None
+        record = from_plain(fields, AppliedByRecord)
+        metadata = manifest["metadata"]
+        created_ms = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() * 1000
+        made_at_creation = not record.resource and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
+        return record if made_at_creation or record.resource == metadata["uid"] else None
+    except (KeyError, ValueError, TypeError, AttributeError):
+        return None
+
+
+def _sign(manifest: Json, fields: Json, key: str) -> str:
+    """Return the HMAC of a record's fields together with the namespace, name and spec of its resource."""
+    metadata = manifest["metadata"]
+    namespaced_name = metadata["namespace"], metadata.get("generateName") or metadata["name"]
+    text = json.dumps([namespaced_name, manifest["spec"], fields], sort_keys=True)
+    return hmac.new(key.encode(), text.encode(), hashlib.sha256).hexdigest()
+
+
+_UNKNOWN_USER_MESSAGE: Final = (
+    "it is unknown who applied it, since no operator reviewed it then or its scenarios were changed since: so it may "
+    "touch only pods of its own namespace"
+)
+
+
+class ExperimentAuthorizer:
+    """Checks a user's rights when an experiment is applied, when it starts, and while it is scheduled.
+
+    The peers check again when they inject a fault, for the objects that it actually affects.
+    """
+
+    def __init__(
+        self, server: ApiServerClient, protected_namespaces: Iterable[str], get_key: Callable[[], str] | None = None
+    ) -> None:
+        """Create an authorizer.
+
+        Args:
+            protected_namespaces: The namespaces whose pods must not be targeted.
+            get_key: Returns the key that signs applied-by annotations. Without it, users cannot be identified, and the
+                administrator who runs this operator is responsible for all experiments.
+        """
+        self._server = server
+        self._protected_namespaces = tuple(sorted(protected_namespaces))
+        self._get_key = get_key
+
+    async def authorize_start(self, manifest: Json, experiment: Json, scenarios: Sequence[Json]) -> Impersonation:
+        """Check that a resource may start, and return the identity under which the peers must run it.
+
+        Args:
+            manifest: The resource as the API server returned it.
+            experiment: The document that the peers will receive, together with `scenarios`.
+
+        Raises:
+            Refused: The user lacks a required right.
+            InvalidDocument: The experiment is not valid.
+            ApiServerFailed: The rights could not be checked.
+        """
+        if self._get_key is None:
+            return Impersonation(spared=self._protected_namespaces)
+        record = verify_applied_by(manifest, self._get_key())
+        if record is not None and record.scenarios == hash_scenarios(scenarios):
+            await self.check_namespaces(record.who, manifest["metadata"]["namespace"], record.spaces)
+            return replace(record.who, spared=self._protected_namespaces)
+        name = manifest["metadata"]["name"]
+        namespace = manifest["metadata"]["namespace"]
+        await self.check_namespaces(
+            None, namespace, (await analyze_experiment(namespace, experiment, name, scenarios)).namespaces
+        )
+        return Impersonation(within=namespace, spared=self._protected_namespaces)
+
+    async def reauthorize(self, manifest: Json) -> None:
+        """Raise Refused if the user who applied a resource has lost a required right. May raise ApiServerFailed."""
+        record = verify_applied_by(manifest, self._get_key()) if self._get_key is not None else None
+        if record is not None:
+            await self.check_namespaces(record.who, manifest["metadata"]["namespace"], record.spaces)
+
+    async def check_namespaces(
+        self, user: Impersonation | None, own_namespace: str, target_namespaces: Collection[str]
+    ) -> None:
+        """Raise Refused unless the user may affect all target namespaces. May raise ApiServerFailed.
+
+        An unknown user (None) may affect only the resource's own namespace. Creating the resource has proved that
+        right.
+        """
+        if user is None:
+            if set(target_namespaces) != {own_namespace}:
+                raise Refused(
+                    _UNKNOWN_USER_MESSAGE, hint=RunCommand("apply it again", "kubectl replace --force -f FILE")
+                )
+            return
+        for target_namespace in target_namespaces:
+            if not is_allowed(
+                await self._server.request("POST", ACCESS_REVIEWS_PATH, build_access_review(user, target_namespace))
+            ):
+                raise Refused(
+                    describe_denial(user.user, target_namespace),
+                    hint="contact the administrator of your Kubernetes roles",
+                )

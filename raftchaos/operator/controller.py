@@ -1,0 +1,409 @@
+"""The operator's reconciliation loop, which repeatedly performs the next action that each resource needs.
+
+"The cluster" means the raftchaos peers, which run a ChaosOrchestration resource as a task or a schedule. A failed
+action is retried because the resource still calls for it. The loop keeps no state that it cannot rebuild from the
+resources, so the operator may be killed at any moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from msgspec import to_builtins
+
+from raftchaos import limits
+from raftchaos.client import Client
+from raftchaos.clock import Clock
+from raftchaos.errors import (
+    ApiServerFailed,
+    Busy,
+    Conflict,
+    InvalidDocument,
+    NoQuorum,
+    NotFound,
+    OutcomeUnknown,
+    RaftchaosError,
+    Refused,
+    Unreachable,
+    UsageError,
+)
+from raftchaos.model.api.tasks import TaskRow
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus, Verdict
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import ExperimentAuthorizer
+from raftchaos.operator.documents import format_refusal, prepare_submission, to_document
+from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
+from raftchaos.operator.metrics import OperatorMetrics
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.reconcile import (
+    FINALIZER,
+    PAUSED_ANNOTATION,
+    START_DEADLINE_SECONDS,
+    TASK_ANNOTATION,
+    ExperimentResource,
+    ReconcileAction,
+    next_action,
+)
+from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
+from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+
+_POLL_INTERVAL_SECONDS: Final = 1.0  # The loop polls only while some resource needs an action.
+_RETRY_DELAY_SECONDS: Final = 3.0
+_MAX_CONCURRENT_RECONCILIATIONS: Final = 16
+_HTTP_CONFLICT: Final = 409
+_HTTP_NOT_FOUND: Final = 404
+
+_OFFLINE_ACTIONS: Final = frozenset({ReconcileAction.REJECT_COPY, ReconcileAction.REJECT_OLD, ReconcileAction.RELEASE})
+"""The actions that do not need the cluster."""
+_WARNING_PHASES: Final = frozenset(
+    {
+        ResourcePhase.REFUSED,
+        ResourcePhase.NOT_STARTED,
+        ResourcePhase.LOST,
+        ResourcePhase.FAILED,
+        ResourcePhase.ABORTED,
+        ResourcePhase.REVERT_FAILED,
+    }
+)
+
+_TRANSIENT_ERRORS: Final = (Unreachable, NoQuorum, OutcomeUnknown, Busy)
+_NO_QUORUM_MESSAGE: Final = "no cluster with a quorum responds"
+
+log = logging.getLogger(__name__)
+
+
+class ExperimentController:
+    """Submits experiments from Kubernetes to the cluster, and mirrors their progress back into their status.
+
+    It acts only while `is_leader` returns true.
+    """
+
+    def __init__(
+        self,
+        server: ApiServerClient,
+        client: Client,
+        clock: Clock,
+        informer: ExperimentInformer,
+        metrics: OperatorMetrics,
+        *,
+        is_leader: Callable[[], bool] = lambda: True,
+        policy: OperatorPolicy | None = None,
+        authorizer: ExperimentAuthorizer | None = None,
+    ) -> None:
+        self._server = server
+        self._client = client
+        self._clock = clock
+        self._informer = informer
+        self._metrics = metrics
+        self._is_leader = is_leader
+        self._policy = policy or OperatorPolicy()
+        self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected)
+        self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
+        self._deferred_until: dict[tuple[str, str], float] = {}
+        """The time until which a resource is skipped, by its version. Any change to the resource thus ends the delay.
+        """
+        self._cluster_errors = DeduplicatingErrorLog()
+        self._resource_errors = DeduplicatingErrorLog()
+        self._outage_message = ""
+        """The reason why the cluster is unavailable."""
+        self._concurrency_limit = asyncio.Semaphore(_MAX_CONCURRENT_RECONCILIATIONS)
+
+    async def run(self) -> None:
+        """Reconcile the resources until this task is canceled."""
+        while True:
+            self._informer.changed.clear()
+            if not self._is_leader() or await self._reconcile_all():
+                await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+            else:
+                await self._informer.changed.wait()
+
+    async def _reconcile_all(self) -> bool:
+        """Perform the next action of every resource that is not deferred. Return whether any resource needs one."""
+        now = self._clock.wall()
+        resources = self._informer.resources
+        pending = [
+            (resource, action)
+            for resource in resources
+            if (action := next_action(resource, now)) is not ReconcileAction.NOTHING
+        ]
+        self._resource_errors.retain_only({resource.uid for resource in resources})
+        self._deferred_until = {version: until for version, until in self._deferred_until.items() if until > now}
+        ready = [(resource, action) for resource, action in pending if resource.version not in self._deferred_until]
+        tasks: Mapping[str, TaskRow] | None = None
+        if any(action not in _OFFLINE_ACTIONS for _, action in ready):
+            try:
+                tasks = await self._list_unfinished_tasks()
+                self._cluster_errors.report("cluster", "")
+            except RaftchaosError as error:
+                self._cluster_errors.report("cluster", str(error))
+                self._metrics.record_error(error.spec.code)
+                self._outage_message = _NO_QUORUM_MESSAGE if isinstance(error, _TRANSIENT_ERRORS) else str(error)
+        async with asyncio.TaskGroup() as group:
+            for resource, action in ready:
+                group.create_task(self._reconcile(resource, action, tasks))
+        return bool(pending)
+
+    async def _list_unfinished_tasks(self) -> dict[str, TaskRow]:
+        """Return all unfinished tasks by ID.
+
+        Raises:
+            RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
+        """
+        await self._client.status(strong=True)
+        tasks: dict[str, TaskRow] = {}
+        cursor = ""
+        while True:
+            page = await self._client.tasks(limit=limits.MAX_PAGE_SIZE, after=cursor)
+            unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL_TASK_STATUSES}
+            tasks |= unfinished_in_page
+            cursor = page.next
+            if not cursor or len(unfinished_in_page) < len(page.tasks):
+                return tasks
+
+    async def _reconcile(
+        self, resource: ExperimentResource, action: ReconcileAction, tasks: Mapping[str, TaskRow] | None
+    ) -> None:
+        """Perform one action, and defer the resource if it fails. `tasks` is None if the cluster is unavailable."""
+        async with self._concurrency_limit:
+            started_at = self._clock.boot()
+            try:
+                if action in _OFFLINE_ACTIONS:
+                    await self._perform_offline_action(resource, action)
+                elif tasks is None:
+                    await self._report_outage(resource)
+                elif action is ReconcileAction.KEEP:
+                    await self._sync_schedule(resource)
+                elif action is ReconcileAction.DROP:
+                    if await self._schedules.delete(resource, tasks):
+                        await self._remove_finalizer(resource)
+                else:
+                    await self._perform_task_action(resource, action, tasks.get(resource.task_id))
+                self._resource_errors.report(resource.uid, "")
+            except RaftchaosError as error:
+                if isinstance(error, ApiServerFailed) and error.status in (_HTTP_CONFLICT, _HTTP_NOT_FOUND):
+                    return  # The resource was changed or deleted meanwhile, which the watch will report.
+                self._metrics.record_error(error.spec.code)
+                if self._resource_errors.report(resource.uid, f"{resource.display_name}: {error}"):
+                    await self._emit_event(resource, "Retrying", str(error), warning=True)
+                self._deferred_until[resource.version] = self._clock.wall() + _RETRY_DELAY_SECONDS
+            finally:
+                self._metrics.record_reconciliation(self._clock.boot() - started_at)
+
+    async def _perform_offline_action(self, resource: ExperimentResource, action: ReconcileAction) -> None:
+        if action is ReconcileAction.RELEASE:
+            await self._remove_finalizer(resource)
+        elif action is ReconcileAction.REJECT_COPY:
+            annotation = f"the annotation {TASK_ANNOTATION} of one that ran before"
+            await self._mark_not_started(
+                resource, f"it has {annotation}, as from a backup; to run it, create it without"
+            )
+        else:
+            await self._mark_not_started(
+                resource, f"it was found more than {START_DEADLINE_SECONDS / 60:g} minutes after it was created"
+            )
+
+    async def _report_outage(self, resource: ExperimentResource) -> None:
+        """Report in the status that the cluster is down. No finalizer is added, so new resources stay deletable."""
+        status = resource.status
+        phase = status.phase or ResourcePhase.WAITING
+        message = self._outage_message
+        if resource.metadata.get("deletionTimestamp"):
+            patch_command = (
+                f"kubectl -n {resource.metadata['namespace']} patch chaos {resource.metadata['name']} --type=merge -p"
+            )
+            message += f"""; if its peers are gone for good: {patch_command} '{{"metadata":{{"finalizers":null}}}}'"""
+        if (phase, message) != (status.phase, status.message):
+            await self._write_status(resource, status.updated(self._clock.wall(), phase=phase, message=message))
+
+    async def _perform_task_action(
+        self, resource: ExperimentResource, action: ReconcileAction, task: TaskRow | None
+    ) -> None:
+        # The resource is new, or `kubectl replace` has reset it.
+        if action is not ReconcileAction.WITHDRAW and not resource.is_claimed:
+            metadata = {
+                "finalizers": sorted({*resource.finalizers, FINALIZER}),
+                "annotations": {TASK_ANNOTATION: resource.task_id},
+            }
+            resource = await self._patch(resource, {"metadata": metadata})
+        if action is ReconcileAction.CLAIM:
+            await self._submit(await self._record_task_id(resource))
+        elif action is ReconcileAction.SUBMIT:
+            await self._submit(resource)
+        elif action is ReconcileAction.WITHDRAW:
+            await self._withdraw(resource, task)
+        else:
+            await self._mirror_task(resource, task, past_deadline=action is ReconcileAction.GIVE_UP)
+
+    async def _sync_schedule(self, resource: ExperimentResource) -> None:
+        """Update the resource's schedule. The finalizer is added first, so the schedule cannot outlive the resource."""
+        if FINALIZER not in resource.finalizers:
+            resource = await self._patch(
+                resource, {"metadata": {"finalizers": sorted({*resource.finalizers, FINALIZER})}}
+            )
+        now = self._clock.wall()
+        status = await self._schedules.sync(resource, now)
+        old_status = resource.status
+        if status != old_status:
+            resource = await self._write_status(resource, status)
+        if status.verdict and (status.task_id, status.verdict) != (old_status.task_id, old_status.verdict):
+            has_failed = status.verdict is Verdict.FAILED
+            await self._emit_event(
+                resource, status.verdict.capitalize(), f"task {status.task_id}: {status.verdict}", warning=has_failed
+            )
+        self._deferred_until[resource.version] = now + SCHEDULE_POLL_SECONDS
+
+    async def _record_task_id(self, resource: ExperimentResource) -> ExperimentResource:
+        """Write the task ID to the status. This must follow the finalizer and precede the submission."""
+        generation = resource.metadata["generation"]
+        return await self._write_status(
+            resource,
+            ResourceStatus(phase=ResourcePhase.SUBMITTING, task_id=resource.task_id, observed_generation=generation),
+        )
+
+    async def _submit(self, resource: ExperimentResource) -> None:
+        """Submit the experiment under the resource's task ID. The cluster never accepts the same ID twice."""
+        try:
+            experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
+            impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
+            task: TaskRow | None = await self._client.submit(
+                experiment, scenarios=scenarios, task_id=resource.task_id, mandate=impersonation
+            )
+        except Conflict:  # It was accepted before its scenarios changed, or it ended long ago.
+            task = None
+        except (InvalidDocument, Refused, UsageError) as error:
+            now = self._clock.wall()
+            is_frozen = isinstance(error, Refused) and await self._is_frozen(now)
+            phase = ResourcePhase.SUBMITTING if is_frozen else ResourcePhase.REFUSED
+            status = resource.status.updated(now, phase=phase, message=format_refusal(error))
+            if status != resource.status:
+                resource = await self._write_status(resource, status)
+            self._deferred_until[resource.version] = now + _RETRY_DELAY_SECONDS
+            return
+        await self._mirror_task(resource, task)
+
+    async def _is_frozen(self, now: float) -> bool:
+        """Return whether a freeze forbids experiments now. A resource waits for its end until the start deadline."""
+        return any(freeze.from_ms <= now * 1000 < freeze.to_ms for freeze in await self._client.freezes())
+
+    async def _mirror_task(
+        self, resource: ExperimentResource, task: TaskRow | None, *, past_deadline: bool = False
+    ) -> None:
+        """Copy the state of the resource's task into its status.
+
+        Args:
+            task: The task, or None if it must be fetched.
+            past_deadline: The cluster may never have received the submission, and must no longer accept it.
+        """
+        now = self._clock.wall()
+        try:
+            task = task or await self._client.task(resource.task_id, strong=True)
+        except NotFound:
+            if not past_deadline:
+                message = "the cluster does not know its task: it ended long ago, or the cluster was created anew"
+                await self._write_status(
+                    resource, resource.status.updated(now, phase=ResourcePhase.LOST, message=message)
+                )
+            elif await self._consume_task_id(resource):
+                await self._mark_not_started(
+                    resource, f"no cluster accepted it within {START_DEADLINE_SECONDS / 60:g} minutes"
+                )
+            return
+        status = resource.status.with_task_state(await self._apply_pause_annotation(resource, task), now)
+        if status != resource.status:
+            await self._write_status(resource, status)
+
+    async def _apply_pause_annotation(self, resource: ExperimentResource, task: TaskRow) -> TaskRow:
+        """Pause or resume the task if the annotation asks for it, and return the task's new state."""
+        annotation = resource.metadata.get("annotations", {}).get(PAUSED_ANNOTATION)
+        if annotation == "true" and task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
+            return await self._client.pause(task.id)
+        if annotation == "false" and task.status is TaskStatus.PAUSED:
+            return await self._client.resume_task(task.id)
+        return task
+
+    async def _withdraw(self, resource: ExperimentResource, task: TaskRow | None) -> None:
+        """Cancel the task of a deleted resource, and remove the finalizer once the task has ended."""
+        if task is None or task.final is None:
+            try:
+                task = await self._client.cancel(resource.task_id, reason="its resource in Kubernetes was deleted")
+            except NotFound:
+                if await self._consume_task_id(resource):
+                    await self._remove_finalizer(resource)
+                return
+            except Conflict:  # The task ended so long ago that the cluster remembers only its ID.
+                await self._remove_finalizer(resource)
+                return
+        if task.status not in FINAL_TASK_STATUSES:
+            await self._mirror_task(resource, task)
+            return
+        revert_failed = task.status is TaskStatus.REVERT_FAILED
+        message = (
+            "some of its faults could not be reverted: see `raftchaos fault list`"
+            if revert_failed
+            else "its faults are reverted"
+        )
+        phase = ResourcePhase.REVERT_FAILED if revert_failed else ResourcePhase.CANCELLED
+        await self._emit_event(resource, phase, f"task {resource.task_id}: {message}", warning=revert_failed)
+        await self._remove_finalizer(resource)
+
+    async def _consume_task_id(self, resource: ExperimentResource) -> bool:
+        """Submit a task that does nothing under the resource's ID, so that a delayed submission is rejected.
+
+        Returns:
+            False if the real submission has arrived in the meantime.
+        """
+        step = {"name": "nothing", "scenario": "connection_refused"}
+        no_targets = {"selector": {FINALIZER: "nobody"}, "onNoTargets": "skip"}
+        spec = {"description": "withdrawn before it began", "targetNodes": no_targets, "steps": [step]}
+        try:
+            await self._client.submit(
+                to_document("ChaosOrchestration", {**resource.manifest, "spec": spec}), task_id=resource.task_id
+            )
+        except Conflict:
+            return False
+        except Refused:  # A halted cluster also refuses the real submission.
+            return True
+        return True
+
+    async def _mark_not_started(self, resource: ExperimentResource, reason: str) -> None:
+        message = f"{reason}; `kubectl replace --force -f FILE` starts it anew"
+        await self._write_status(
+            resource, ResourceStatus().updated(self._clock.wall(), phase=ResourcePhase.NOT_STARTED, message=message)
+        )
+
+    async def _remove_finalizer(self, resource: ExperimentResource) -> None:
+        await self._patch(
+            resource, {"metadata": {"finalizers": [name for name in resource.finalizers if name != FINALIZER]}}
+        )
+
+    async def _write_status(self, resource: ExperimentResource, status: ResourceStatus) -> ExperimentResource:
+        """Write the status, emit an event if the phase has changed, and return the updated resource."""
+        updated = await self._patch(resource, {"status": to_builtins(status)}, status=True)
+        if status.phase is not None and status.phase is not resource.status.phase:
+            verdict = f"verdict {status.verdict}" if status.verdict else ""
+            message = ": ".join(part for part in (verdict, status.message) if part)
+            await self._emit_event(
+                resource, status.phase, message or f"task {resource.task_id}", warning=status.phase in _WARNING_PHASES
+            )
+        return updated
+
+    async def _emit_event(self, resource: ExperimentResource, reason: str, message: str, *, warning: bool) -> None:
+        """Log a message and create a Kubernetes Event. Events are informational, so a failure is only logged."""
+        log.info("%s: %s: %s", resource.display_name, reason, message)
+        try:
+            now = format_timestamp(self._clock.wall())
+            await self._server.create_event(resource.manifest, reason, message, warning=warning, now=now)
+        except ApiServerFailed as error:
+            log.warning("%s: could not record an event: %s", resource.display_name, error)
+
+    async def _patch(
+        self, resource: ExperimentResource, patch: dict[str, Any], *, status: bool = False
+    ) -> ExperimentResource:
+        """Patch a resource, and put the updated version into the informer's cache."""
+        updated = ExperimentResource(await self._server.patch_experiment(resource.manifest, patch, status=status))
+        self._informer.update(updated)
+        return updated

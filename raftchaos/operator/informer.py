@@ -1,0 +1,85 @@
+"""An informer: a local cache of the ChaosOrchestration resources, kept current by listing and watching them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from raftchaos.errors import ApiServerFailed
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
+from raftchaos.operator.reconcile import ExperimentResource
+
+_RESOURCE_PLURAL: Final = "chaosorchestrations"
+_RELIST_DELAY_SECONDS: Final = (
+    1.0  # Without a delay, a watch that ends immediately would flood the API server with lists.
+)
+
+
+class ExperimentInformer:
+    """Caches the resources of the given namespaces, or of all namespaces if none are given.
+
+    A resource can be missing from the cache after an outage, so its absence must never end a task.
+    """
+
+    def __init__(
+        self,
+        server: ApiServerClient,
+        namespaces: Sequence[str],
+        error_log: DeduplicatingErrorLog,
+        on_event: Callable[[str], None],
+    ) -> None:
+        """Create an empty cache. `on_event` is called with the type of each watch event."""
+        self._server = server
+        self._error_log = error_log
+        self._on_event = on_event
+        self._cache: dict[str, dict[str, ExperimentResource]] = {}
+        """The resources by namespace and UID. The empty namespace stands for all of them."""
+        self._namespaces = tuple(namespaces) or ("",)
+        self.changed = asyncio.Event()
+        """Is set at each change. The controller clears it."""
+
+    @property
+    def resources(self) -> list[ExperimentResource]:
+        """All cached resources."""
+        return [resource for resources_by_uid in self._cache.values() for resource in resources_by_uid.values()]
+
+    def has_synced(self) -> bool:
+        """Return whether every namespace has been listed at least once."""
+        return len(self._cache) == len(self._namespaces)
+
+    def update(self, resource: ExperimentResource) -> None:
+        """Replace a cached resource with a version that the API server has just returned."""
+        for resources_by_uid in self._cache.values():
+            if resource.uid in resources_by_uid:
+                resources_by_uid[resource.uid] = resource
+
+    async def run(self) -> None:
+        """Keep the cache current until this task is canceled."""
+        async with asyncio.TaskGroup() as group:
+            for namespace in self._namespaces:
+                group.create_task(self._watch_namespace(namespace))
+
+    async def _watch_namespace(self, namespace: str) -> None:
+        while True:
+            try:
+                listing = await self._server.list(_RESOURCE_PLURAL, namespace)
+                resources_by_uid = self._cache[namespace] = {
+                    resource.uid: resource for resource in map(ExperimentResource, listing["items"])
+                }
+                self._error_log.report(f"list {namespace}", "")
+                self.changed.set()
+                version = listing["metadata"]["resourceVersion"]
+                async with aclosing(self._server.watch(_RESOURCE_PLURAL, namespace, version)) as events:
+                    async for event_type, manifest in events:
+                        self._on_event(event_type)
+                        resource = ExperimentResource(manifest)
+                        resources_by_uid[resource.uid] = resource
+                        if event_type == "DELETED":
+                            del resources_by_uid[resource.uid]
+                        self.changed.set()
+            except ApiServerFailed as error:
+                self._error_log.report(f"list {namespace}", str(error))
+            await asyncio.sleep(_RELIST_DELAY_SECONDS)

@@ -1,0 +1,60 @@
+"""The two implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
+
+`DirectAccess` uses the rights of the current process, as a command-line tool does. `SandboxedAccess` delegates to the
+helper processes of the sandbox.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.broker import Broker, BrokeredWorker
+from raftchaos.probes.privileged_ops import PrivilegedOperation
+from raftchaos.probes.unprivileged_ops import ConnectingSocket, start_connect
+from raftchaos.threads import DedicatedThread
+
+
+class DirectAccess:
+    """A `ProbeAccess` that performs all operations in this process, for one probe or one load."""
+
+    def __init__(self, policy: ProbePolicy, probe: ResolvedProbe | None = None) -> None:
+        self._policy = policy
+        self._privileged_operation = None if probe is None else PrivilegedOperation(probe, policy)
+
+    def start_connect(self, host: str, port: int) -> ConnectingSocket:
+        """Start to connect to an IP address, if the policy allows it."""
+        return start_connect(host, port, self._policy)
+
+    def create_worker(self, description: str) -> DedicatedThread:
+        """Return a worker that runs its calls in a thread."""
+        return DedicatedThread(description)
+
+    async def run_privileged(self, key: str) -> Any:
+        """Perform the probe's privileged operation in this process."""
+        if self._privileged_operation is None:
+            raise ProbeUnavailableError(HelperFailed("this peer has no secrets for it"))
+        return await self._privileged_operation.run(key)
+
+
+class SandboxedAccess:
+    """A `ProbeAccess` that delegates to helper processes. All probers in a sandboxed process share one."""
+
+    def __init__(self, unprivileged_broker: Broker, privileged_broker: Broker | None) -> None:
+        self._unprivileged_broker = unprivileged_broker
+        self._privileged_broker = privileged_broker
+
+    def start_connect(self, host: str, port: int) -> ConnectingSocket:
+        """Ask the unprivileged helper to connect to an IP address."""
+        return self._unprivileged_broker.start_connect(host, port)
+
+    def create_worker(self, description: str) -> BrokeredWorker:
+        """Return a worker that runs its calls in the unprivileged helper."""
+        return BrokeredWorker(description, self._unprivileged_broker)
+
+    async def run_privileged(self, key: str) -> Any:
+        """Ask the privileged helper to perform the operation of a probe."""
+        assert self._privileged_broker is not None  # Only the load process has no such helper, and loads need none.
+        return await self._privileged_broker.call("run_privileged", key)

@@ -1,0 +1,138 @@
+"""The base class of all probers, and the interfaces and checks that they share.
+
+A prober runs one probe, which is a repeated check of a service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from raftchaos import limits
+from raftchaos.model.probes.base import TextExpected
+from raftchaos.model.probes.failures import (
+    EvaluationTimeout,
+    PatternNotMatched,
+    PatternTooExpensive,
+    PendingOperation,
+    ProbeFailure,
+    TextNotFound,
+    excerpt,
+)
+from raftchaos.safe_regex import TextTooLongError, search
+from raftchaos.threads import DedicatedThread
+
+T = TypeVar("T")
+
+
+class ProbeUnavailableError(Exception):
+    """A probe could not be run or its response could not be evaluated, so the state of the service is unknown."""
+
+    def __init__(self, failure: ProbeFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
+
+
+class ProbePolicy(NamedTuple):
+    """The limits that the administrator of this peer has set for probes."""
+
+    plugin_dir: Path | None = None
+    """The directory of the commands that probes may run."""
+    allow_link_local: bool = False
+    """Whether probes may reach link-local addresses, which include the metadata services of clouds."""
+    secret_dir: Path | None = None
+    """The directory of the secrets that requests may carry. It has a subdirectory for each host."""
+    blocked_ports: frozenset[int] = frozenset()
+    """The ports of this machine that probes must not connect to, because they belong to the peer itself."""
+
+
+class ProbeAccess(Protocol):
+    """The interface through which a prober obtains sockets, files and privileged data."""
+
+    def start_connect(self, host: str, port: int) -> socket.socket:
+        """Return a socket that has started to connect to an IP address. Raises OSError."""
+        ...
+
+    def create_worker(self, description: str) -> DedicatedThread:
+        """Return a worker that runs the blocking functions of `raftchaos.probes.unprivileged_ops`.
+
+        Args:
+            description: Names the worker's calls in error messages.
+        """
+        ...
+
+    async def run_privileged(self, key: str) -> Any:
+        """Perform the privileged operation of the probe with this key, and return its result.
+
+        `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or OSError.
+        """
+        ...
+
+
+class Prober(ABC):
+    """Runs one probe repeatedly, one check at a time. Each probe type has a subclass."""
+
+    key = ""
+    """Identifies the probe in the whole cluster, so that a command can detect a repeated call for the same hook."""
+    timeout: asyncio.Timeout | None = None
+    """The timeout of the current check."""
+    measured_value: float | None = None
+    """The number that the last check measured, if the probe type measures one."""
+
+    @abstractmethod
+    async def check(self) -> ProbeFailure | None:
+        """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
+
+    def pending_operation(self) -> PendingOperation | None:
+        """Return what the probe is waiting for, or None if that is the service. Only then is a timeout its fault."""
+        return None
+
+    async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.
+        """Release the prober's resources after its last check."""
+
+
+class _CpuLimitInterrupt(BaseException):
+    """An evaluation has used up its CPU time. As a BaseException, this passes through any `except Exception`."""
+
+
+def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
+    """Call a function, and interrupt it after `limits.PROBE_JUDGING` seconds of CPU time.
+
+    A JSONPath query can take very long on an untrusted response. The limit uses a signal, so it works only in the main
+    thread.
+
+    Raises:
+        ProbeUnavailableError: The function ran out of time, or a pattern was too expensive to match.
+    """
+    previous_handler = signal.signal(signal.SIGVTALRM, _on_cpu_timer)
+    try:
+        try:
+            signal.setitimer(signal.ITIMER_VIRTUAL, limits.PROBE_CHECK_CPU_SECONDS)
+            return function(*arguments)
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+    except _CpuLimitInterrupt:
+        raise ProbeUnavailableError(EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)) from None
+    except TextTooLongError as error:
+        raise ProbeUnavailableError(PatternTooExpensive(str(error))) from None
+    finally:
+        signal.signal(signal.SIGVTALRM, previous_handler)
+
+
+def _on_cpu_timer(_signal_number: int, _frame: FrameType | None) -> None:
+    raise _CpuLimitInterrupt
+
+
+def check_text(expected: TextExpected, text: str) -> TextNotFound | PatternNotMatched | None:
+    """Check that a text contains the expected substring and matches the expected pattern."""
+    if expected.contains is not None and expected.contains not in text:
+        return TextNotFound(excerpt(text), excerpt(expected.contains))
+    if expected.matches is not None and not search(expected.matches, text):
+        return PatternNotMatched(excerpt(text), excerpt(expected.matches))
+    return None

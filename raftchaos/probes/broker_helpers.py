@@ -1,0 +1,114 @@
+"""The main functions of the two helper processes that serve the sandboxed probe process.
+
+The unprivileged helper opens only what every user of the machine may open. The privileged helper has the rights of the
+peer's user. Both exit when the sandboxed process does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from raftchaos import limits, logs
+from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.broker import serve_requests
+from raftchaos.probes.ipc import ProbeAssignment
+from raftchaos.probes.privileged_ops import PrivilegedOperation
+from raftchaos.probes.unprivileged_ops import read_ca_certificates, read_public_file, resolve_host, start_connect
+from raftchaos.records.frames import frame_receiver
+from raftchaos.threads import DedicatedThread
+
+_READ_BYTES: Final = 65_536
+_LOG_DRAIN_SECONDS: Final = 1.0  # The helper waits this long for the last log lines of the sandboxed process.
+
+
+def run_unprivileged_helper(log_fd: int, channel: socket.socket, *, policy: ProbePolicy) -> None:
+    """Serve requests for connections, DNS lookups and public files, and copy the sandbox's log to stderr."""
+    logs.set_up_child("probes")
+    log_thread = threading.Thread(target=_forward_log, args=(log_fd,), daemon=True)
+    log_thread.start()
+    functions: dict[str, Callable[..., Any]] = {
+        start_connect.__name__: partial(start_connect, policy=policy),
+        resolve_host.__name__: partial(_call_in_thread, resolve_host),
+        read_public_file.__name__: partial(_call_in_thread, read_public_file),
+        read_ca_certificates.__name__: partial(_call_in_thread, partial(read_ca_certificates, public=True)),
+    }
+    asyncio.run(serve_requests(channel, functions))
+    log_thread.join(_LOG_DRAIN_SECONDS)
+
+
+def run_privileged_helper(
+    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, *, policy: ProbePolicy
+) -> None:
+    """Serve requests for privileged operations, but only for the probes that the main process has assigned.
+
+    To learn which probes those are, this helper relays all messages between the main process and the sandbox.
+    """
+    logs.set_up_child("probes")
+    asyncio.run(_serve_privileged(main_socket, sandbox_socket, channel, policy))
+
+
+async def _serve_privileged(
+    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, policy: ProbePolicy
+) -> None:
+    probes: dict[str, ResolvedProbe] = {}
+    operations: dict[str, PrivilegedOperation] = {}
+
+    def on_assignment(message: ProbeAssignment) -> None:
+        """Replace the set of probes. An unchanged probe keeps its operation, which may still be running."""
+        stale_keys = [key for key in operations if message.probes.get(key) != probes[key]]
+        for key in stale_keys:
+            del operations[key]
+        probes.clear()
+        probes.update(message.probes)
+
+    async def run_privileged(key: str) -> Any:
+        if key not in probes:
+            raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
+        if key not in operations:
+            operations[key] = PrivilegedOperation(probes[key], policy)
+        return await operations[key].run(key)
+
+    on_data_from_main = frame_receiver(ProbeAssignment, on_assignment, limits.MAX_PROBES_MESSAGE_BYTES)
+    coroutines = [
+        _relay(main_socket, sandbox_socket, on_data_from_main),
+        _relay(sandbox_socket, main_socket, lambda _: None),
+        serve_requests(channel, {"run_privileged": run_privileged}),
+    ]
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+
+
+async def _relay(source: socket.socket, target: socket.socket, on_data: Callable[[bytes], None]) -> None:
+    """Copy data from `source` to `target`, passing it to `on_data` first, until either socket is closed."""
+    loop = asyncio.get_running_loop()
+    source.setblocking(False)
+    target.setblocking(False)
+    try:
+        while data := await loop.sock_recv(source, _READ_BYTES):
+            on_data(data)
+            await loop.sock_sendall(target, data)
+    except ConnectionError:
+        return
+
+
+async def _call_in_thread(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a blocking function in a new thread.
+
+    The sandboxed process limits the number of threads: a probe makes no new call until its previous one has returned.
+    """
+    return await DedicatedThread("an earlier one").run(function, *arguments)
+
+
+def _forward_log(log_fd: int) -> None:
+    while data := os.read(log_fd, _READ_BYTES):
+        sys.stderr.buffer.write(data)
+        sys.stderr.buffer.flush()

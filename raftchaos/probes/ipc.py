@@ -1,0 +1,127 @@
+"""The communication between the main process and its child processes for probes and loads.
+
+The two sides exchange framed records over a socket. The main process sends assignments, each of which replaces the
+previous one. A child process sends results, and at least one message per second as a heartbeat.
+
+The records in this module are the messages that the two sides exchange.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import time
+from collections.abc import Callable, Mapping
+from typing import Final, Literal, TypeVar
+
+from raftchaos import limits
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.model.probes.failures import MeasurementFailure, ProbeFailure
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.records.frames import encode_frame, frame_receiver
+from raftchaos.records.record import Finite, Record
+from raftchaos.records.wire import FrameError
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+_READ_BYTES: Final = 65_536
+_TICK_MARGIN_SECONDS: Final = 0.001
+"""Makes a tick fall just after the end of a second, not just before it."""
+
+
+class MainProcessChannel:
+    """A child process's connection to the main process."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    @classmethod
+    async def from_socket(cls, main_socket: socket.socket) -> MainProcessChannel:
+        """Create a channel on a connected socket."""
+        return cls(*await asyncio.open_connection(sock=main_socket))
+
+    def send(self, message: Record) -> None:
+        """Send a message without waiting."""
+        self._writer.write(encode_frame(message))
+
+    async def serve(
+        self, message_type: type[T], on_message: Callable[[T], None], make_report: Callable[[], Record]
+    ) -> None:
+        """Pass incoming messages to `on_message` until the main process disconnects.
+
+        Args:
+            make_report: Is called at the end of each second. Its result is sent even if empty, as a heartbeat.
+        """
+        on_data = frame_receiver(message_type, on_message, limits.MAX_PROBES_MESSAGE_BYTES)
+        heartbeat = asyncio.create_task(self._send_every_second(make_report))
+        try:
+            while data := await self._reader.read(_READ_BYTES):
+                on_data(data)
+        except FrameError as error:
+            log.error("this process ends and will be replaced: %s", error)
+        except OSError:
+            return  # The main process has died.
+        finally:
+            heartbeat.cancel()
+
+    async def _send_every_second(self, make_report: Callable[[], Record]) -> None:
+        while True:
+            await asyncio.sleep(1 + _TICK_MARGIN_SECONDS - time.time() % 1)
+            self.send(make_report())
+
+
+CheckOutcome = Literal["ok", "bad", "unknown"]
+"""The probe passed, the probe failed, or the probe could not determine the state of the service."""
+
+
+class ProbeResult(Record, frozen=True):
+    """The result of one check of a probe."""
+
+    key: str
+    """The key under which the probe was assigned."""
+    failure: ProbeFailure | None
+    """None if the probe passed."""
+    took_ms: Finite
+    measured_value: Finite | None = None
+    """The number that the probe measured, if any."""
+
+    @property
+    def outcome(self) -> CheckOutcome:
+        """Whether the probe passed, failed, or could not check the service."""
+        if self.failure is None:
+            return "ok"
+        return "unknown" if isinstance(self.failure, MeasurementFailure) else "bad"
+
+
+class ProbeAssignment(Record, frozen=True):
+    """A message from the main process with all probes to run from now on, by key."""
+
+    probes: Mapping[str, ResolvedProbe]
+
+
+class ProbeReport(Record, frozen=True):
+    """A message to the main process with new results. An empty one is sent every second as a heartbeat."""
+
+    results: tuple[ProbeResult, ...] = ()
+
+
+class LoadAssignment(Record, frozen=True):
+    """A message from the main process with all loads to send from now on, by key."""
+
+    loads: Mapping[str, ResolvedLoad]
+    lease_end: Finite
+    """The end of this node's lease, in seconds since boot. No request is sent after that time."""
+    audits: Mapping[str, WriteAuditRequest] = {}
+    """The write audits, by load key. These include the audits of paused loads."""
+
+
+class LoadReport(Record, frozen=True):
+    """A message to the main process, sent every second, with the results of the loads."""
+
+    buckets: tuple[tuple[str, bytes], ...] = ()
+    """The key and the encoded traffic bucket of each load."""
+    audit_reports: tuple[tuple[str, WriteAuditStatus], ...] = ()
+    """The key and the new report of each write audit whose state has changed."""

@@ -1,0 +1,149 @@
+"""The main loop of the load process: runs the assigned loads and reports their statistics every second.
+
+A load sends requests to a service at a constant rate. It may have a write audit, which verifies after the faults that
+the confirmed writes can be read back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping
+
+from raftchaos.clock import SystemClock
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
+from raftchaos.core.stats.write_audit import WriteAuditRequest
+from raftchaos.model.probes.failure_text import describe_failure
+from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.resolved import ResolvedLoad
+from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.ipc import LoadAssignment, LoadReport, MainProcessChannel
+from raftchaos.probes.load_generator import LoadGenerator, RequestResult
+from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
+
+log = logging.getLogger(__name__)
+
+
+class _RunningLoad:
+    """A running load, and the statistics of its requests in the current second."""
+
+    def __init__(
+        self,
+        key: str,
+        load: ResolvedLoad,
+        access: ProbeAccess,
+        has_lease: Callable[[], bool],
+        audit: WriteAuditRecorder | None,
+    ) -> None:
+        self.key = key
+        self.load = load
+        self.stop = asyncio.Event()
+        self._generator = LoadGenerator(
+            load.sends,
+            self._record_result,
+            access=access,
+            has_lease=has_lease,
+            write=None if audit is None else audit.write,
+        )
+        self._request_count = 0
+        self._failure_count = 0
+        self._latencies = LogHistogram()
+        self._logged_reasons: set[ProbeFailure] = set()
+        self.task = asyncio.create_task(self._generator.run(self.stop))
+
+    def _record_result(self, result: RequestResult) -> None:
+        self._request_count += 1
+        if result.failure is not None:
+            self._failure_count += 1
+        if result.has_response:
+            self._latencies.add(1000 * result.latency_seconds)
+
+    def flush_bucket(self, start_time: int) -> bytes:
+        """Return the encoded traffic bucket of the second that began at `start_time`, and reset the counters."""
+        endpoint = endpoint_of_load(self.load.name)
+        counts = (self._request_count, self._failure_count)
+        bucket = TrafficBucket(
+            start_time,
+            counts={"type": {LOAD: counts}, "endpoint": {endpoint: counts}},
+            latencies={endpoint: self._latencies},
+            waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
+        )
+        self._request_count = 0
+        self._failure_count = 0
+        self._latencies = LogHistogram()
+        for reason in self._generator.unsent_counts.keys() - self._logged_reasons:
+            self._logged_reasons.add(reason)
+            log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
+        return bucket.encode()
+
+
+class LoadRunner:
+    """Runs the assigned loads. A load that is withdrawn ends when its last request has ended."""
+
+    def __init__(self, access: ProbeAccess) -> None:
+        self._access = access
+        self._lease_end = 0.0
+        self._assigned_loads: dict[str, _RunningLoad] = {}
+        self._running_loads: list[_RunningLoad] = []
+        """The assigned loads, and the withdrawn loads that still have open requests."""
+        self._audits: dict[str, tuple[WriteAuditRecorder, asyncio.Task[None]]] = {}
+        self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
+        """The tasks of withdrawn audits, by load key. Each is canceled after the last request of its load."""
+
+    def assign(self, message: LoadAssignment) -> None:
+        """Start and stop loads and write audits to match an assignment from the main process."""
+        self._lease_end = message.lease_end
+        # A load that needs a write audit does not start before that audit has been assigned.
+        loads = {key: load for key, load in message.loads.items() if load.sends.ledger is None or key in message.audits}
+        self._update_audits(message.audits)
+        for key, running_load in list(self._assigned_loads.items()):
+            if loads.get(key) != running_load.load:
+                running_load.stop.set()
+                del self._assigned_loads[key]
+        for key in loads.keys() - self._assigned_loads.keys():
+            audit = self._audits[key][0] if key in self._audits else None
+            self._assigned_loads[key] = _RunningLoad(key, loads[key], self._access, self._has_lease, audit)
+            self._running_loads.append(self._assigned_loads[key])
+
+    def _update_audits(self, assignments: Mapping[str, WriteAuditRequest]) -> None:
+        for key in self._audits.keys() - assignments.keys():
+            _, task = self._audits.pop(key)
+            self._withdrawn_audits.append((key, task))
+        for key, assignment in assignments.items():
+            if key not in self._audits:
+                audit = WriteAuditRecorder(assignment, self._access, self._has_lease)
+                self._audits[key] = audit, asyncio.create_task(audit.run())
+            audit, _ = self._audits[key]
+            audit.update(assignment)
+
+    def collect_report(self) -> LoadReport:
+        """Return the report for the second that has just ended, and remove the loads that have finished."""
+        start_time = round(time.time()) - 1
+        finished_loads = [load for load in self._running_loads if load.task.done()]
+        buckets = tuple((load.key, load.flush_bucket(start_time)) for load in self._running_loads)
+        self._running_loads = [load for load in self._running_loads if load not in finished_loads]
+        for finished in finished_loads:
+            # A load that finished while it was still assigned has crashed. The next assignment restarts it.
+            if self._assigned_loads.get(finished.key) is finished:
+                log.error(
+                    "the load %s failed and is being restarted", finished.load.name, exc_info=finished.task.exception()
+                )
+                del self._assigned_loads[finished.key]
+        draining_keys = {load.key for load in self._running_loads if load.stop.is_set()}
+        for key, task in self._withdrawn_audits:
+            if key not in draining_keys:
+                task.cancel()
+        self._withdrawn_audits = [(key, task) for key, task in self._withdrawn_audits if key in draining_keys]
+        audit_reports = ((key, audit.take_report()) for key, (audit, _) in self._audits.items())
+        return LoadReport(buckets, tuple((key, report) for key, report in audit_reports if report is not None))
+
+    def _has_lease(self) -> bool:
+        return SystemClock.boot() < self._lease_end
+
+
+async def send_loads(channel: MainProcessChannel, access: ProbeAccess) -> None:
+    """Send the loads that the main process assigns, until it disconnects."""
+    runner = LoadRunner(access)
+    await channel.serve(LoadAssignment, runner.assign, runner.collect_report)

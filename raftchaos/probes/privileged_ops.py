@@ -1,0 +1,120 @@
+"""The operations of probes that need the rights of the peer's user.
+
+These operations read secrets, run commands, count processes, and list pods with the peer's service account. The
+sandboxed process cannot choose their arguments. It only names a probe, the experiment's definition of that probe
+determines the operation, and only the data that the probe needs is returned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+from typing import Any, Final
+
+import psutil
+from msgspec import convert
+
+from raftchaos.errors import RaftchaosError
+from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url
+from raftchaos.kubernetes import list_pods as pods_with
+from raftchaos.model.probes import probe_type
+from raftchaos.model.probes.base import WebParameters
+from raftchaos.model.probes.command import CommandParameters
+from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.probes.kubernetes import KubernetesParameters
+from raftchaos.model.probes.process import ProcessParameters
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.secret_files import read_secret_headers
+from raftchaos.safe_regex import matches_shell_pattern
+from raftchaos.subprocesses import spawn
+from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
+from raftchaos.threads import DedicatedThread
+
+_MAX_OUTPUT_BYTES: Final = 64 * 1024
+
+
+class PrivilegedOperation:
+    """The privileged operation of one probe. Only one call runs at a time."""
+
+    def __init__(self, probe: ResolvedProbe, policy: ProbePolicy) -> None:
+        self._policy = policy
+        self._parameters = convert(probe.parameters, probe_type(probe.type).parameters)
+        self._thread = DedicatedThread("what this probe needs of the peer")
+        self._command_lock = asyncio.Lock()
+
+    async def run(self, key: str) -> Any:
+        """Perform the operation for the probe with this key. Raises ProbeUnavailableError or OSError.
+
+        Returns:
+            Depending on the probe type: an exit code and output, a number of processes, a list of pods, or secret
+            headers.
+        """
+        parameters = self._parameters
+        try:
+            if isinstance(parameters, CommandParameters):
+                async with self._command_lock:
+                    return await _run_command(parameters.command, key, self._policy)
+            if isinstance(parameters, ProcessParameters):
+                return await self._thread.run(count_processes, parameters.name, parameters.command_line)
+            if isinstance(parameters, KubernetesParameters):
+                return await self._thread.run(list_pods, parameters)
+            if isinstance(parameters, WebParameters):
+                return await self._thread.run(read_secret_headers, self._policy.secret_dir, parameters)
+        except RaftchaosError as error:
+            raise ProbeUnavailableError(HelperFailed(str(error))) from None
+        raise ProbeUnavailableError(HelperFailed("it needs no rights of the peer"))
+
+
+async def _run_command(argv: list[str], key: str, policy: ProbePolicy) -> tuple[int | None, str]:
+    """Run a command from the plug-in directory, and return its exit code and output.
+
+    Any process that the command leaves behind in its process group is killed.
+    """
+    path = plugin_executable(policy.plugin_dir, argv[0], for_owner=True)
+    options, variables = run_as_owner_options(path)
+    process = await spawn.start_async(
+        [str(path), *argv[1:]],
+        spawn.minimal_environment({**variables, "RAFTCHAOS_ID": key}),
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        cwd=path.parent,
+        start_new_session=True,
+        **options,
+    )
+    output = await spawn.wait_for_output(process, _MAX_OUTPUT_BYTES)
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    return process.returncode, output
+
+
+def count_processes(name: str | None, command_line: str | None) -> int:
+    """Return the number of running processes that match both patterns. A pattern of None matches every process.
+
+    The patterns work as in process faults. A stopped process, such as one under `process_pause`, is not running.
+    """
+    match_count = 0
+    for pid in psutil.pids():
+        with contextlib.suppress(psutil.Error):
+            process = psutil.Process(pid)
+            argv = process.cmdline()
+            process_names = (process.name(), argv[0].rpartition("/")[2] if argv else "")
+            if (
+                (name is None or any(matches_shell_pattern(name, process_name) for process_name in process_names))
+                and (command_line is None or matches_shell_pattern(command_line, " ".join(argv)))
+                and process.status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_STOPPED)
+            ):
+                match_count += 1
+    return match_count
+
+
+def list_pods(parameters: KubernetesParameters) -> list[Json]:
+    """Return the selected pods, reduced to their status and the metadata that the probe needs."""
+    selected_pods = pods_with(Kubernetes(in_cluster_url()), parameters.namespace, parameters.selector or {})
+    return [{"metadata": _minimal_metadata(pod["metadata"]), "status": pod["status"]} for pod in selected_pods]
+
+
+def _minimal_metadata(metadata: Json) -> Json:
+    return {name: metadata[name] for name in ("uid", "deletionTimestamp") if name in metadata}

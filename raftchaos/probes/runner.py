@@ -1,0 +1,149 @@
+"""The main loop of the probe process: runs each assigned probe at its interval and reports the results."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from msgspec import convert
+
+from raftchaos.model.probes import probe_type as declared
+from raftchaos.model.probes.failures import (
+    MeasurementFailure,
+    MeasurementTimeout,
+    ProbeCrashed,
+    ProbeFailure,
+    ResponseTimeout,
+    UnsupportedProbe,
+)
+from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
+from raftchaos.probes.http import HttpProber
+from raftchaos.probes.ipc import MainProcessChannel, ProbeAssignment, ProbeReport, ProbeResult
+from raftchaos.probes.kubernetes import KubernetesProber
+from raftchaos.probes.local import CommandProber, FileProber, ProcessProber
+from raftchaos.probes.prometheus import AlertProber, PrometheusProber
+from raftchaos.probes.tcp import TcpProber
+
+log = logging.getLogger(__name__)
+
+PROBERS: Final[dict[str, Callable[[Any, Any, ProbeAccess], Prober]]] = {
+    "http": HttpProber,
+    "tcp": TcpProber,
+    "prometheus": PrometheusProber,
+    "alert": AlertProber,
+    "kubernetes": KubernetesProber,
+    "command": CommandProber,
+    "process": ProcessProber,
+    "file": FileProber,
+}
+"""The prober for each probe type that runs in this process. The main process handles the other types itself."""
+
+_MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
+"""If this process notices a timeout later than this, it does not blame the service for the missing response."""
+
+
+class ProbeRunner:
+    """Runs each probe immediately and then at its interval. The checks of one probe never overlap."""
+
+    def __init__(self, access: ProbePolicy | ProbeAccess, on_result: Callable[[ProbeResult], None]) -> None:
+        """Create a runner without probes. `access` is passed to `create_prober`."""
+        self._access = access
+        self._on_result = on_result
+        self._running: dict[str, tuple[ResolvedProbe, asyncio.Task[None]]] = {}
+
+    def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
+        """Replace the set of probes. Unchanged probes keep running."""
+        for key, (probe, task) in list(self._running.items()):
+            if probes.get(key) != probe:
+                task.cancel()
+                del self._running[key]
+        new_keys = sorted(probes.keys() - self._running.keys())
+        for index, key in enumerate(new_keys):
+            task = asyncio.create_task(self._run_repeatedly(key, probes[key], index / len(new_keys)))
+            self._running[key] = probes[key], task
+
+    async def _run_repeatedly(self, key: str, probe: ResolvedProbe, stagger: float) -> None:
+        """Run a probe until this task is canceled.
+
+        Args:
+            stagger: The fraction by which the first interval is shortened. Probes that always ran at the same moment
+                would delay each other, which would make their services seem slow.
+        """
+        prober = create_prober(probe, self._access)
+        next_check_at = time.monotonic() - stagger * probe.interval_seconds
+        try:
+            while True:
+                self._on_result(await run_probe_once(key, probe, prober))
+                next_check_at = max(next_check_at + probe.interval_seconds, time.monotonic())
+                await asyncio.sleep(next_check_at - time.monotonic())
+        finally:
+            await prober.close()
+
+
+class _UnsupportedProber(Prober):
+    """The prober for a probe that only a newer release understands. Its result is always unknown."""
+
+    async def check(self) -> ProbeFailure | None:
+        raise ProbeUnavailableError(UnsupportedProbe())
+
+
+def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Prober:
+    """Create the prober for a probe.
+
+    Args:
+        access: The prober's `ProbeAccess`, or a `ProbePolicy` under which it uses the rights of this process.
+    """
+    if probe.type not in PROBERS:
+        return _UnsupportedProber()
+    probe_type = declared(probe.type)
+    try:
+        parameters = convert(probe.parameters, probe_type.parameters)
+        expect = convert(probe.expect, probe_type.expect)
+    except ValueError:
+        return _UnsupportedProber()
+    if isinstance(access, ProbePolicy):
+        access = DirectAccess(access, probe)
+    return PROBERS[probe.type](parameters, expect, access)
+
+
+async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> ProbeResult:
+    """Run a probe once, within its timeout."""
+    started = time.monotonic()
+    prober.measured_value = None
+    prober.key = key
+    try:
+        async with asyncio.timeout(probe.timeout_seconds) as prober.timeout:
+            failure = await prober.check()
+    except ProbeUnavailableError as error:
+        failure = error.failure
+    except TimeoutError:
+        failure = _timeout_failure(probe, prober, time.monotonic() - started)
+    except Exception as error:  # An unforeseen response must not end the other probes.
+        log.exception("the probe %s could not be run", probe.name)
+        failure = ProbeCrashed(repr(error))
+    value = prober.measured_value
+    if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
+        value = None
+    return ProbeResult(key, failure, 1000 * (time.monotonic() - started), value)
+
+
+def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:
+    """Blame a timeout on the service, unless this process woke up late or was waiting for something else."""
+    if elapsed_seconds > probe.timeout_seconds + _MAX_WAKEUP_DELAY_SECONDS:
+        return MeasurementTimeout(probe.timeout_seconds, "cpu")
+    operation = prober.pending_operation()
+    if operation is not None:
+        return MeasurementTimeout(probe.timeout_seconds, operation)
+    return ResponseTimeout(probe.timeout_seconds)
+
+
+async def run_probes(channel: MainProcessChannel, access: ProbeAccess) -> None:
+    """Run the probes that the main process assigns, until it disconnects."""
+    runner = ProbeRunner(access, lambda result: channel.send(ProbeReport((result,))))
+    await channel.serve(ProbeAssignment, lambda message: runner.set_probes(message.probes), ProbeReport)

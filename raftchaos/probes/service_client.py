@@ -1,0 +1,335 @@
+"""The TCP and HTTP client that probes and loads use to reach a service.
+
+Each client has its own worker for DNS lookups, so a lookup that hangs delays no other probe. All sockets come from a
+`ProbeAccess`, which enforces the peer's address policy. Errors are divided into failures of the service
+(`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import functools
+import socket
+import ssl
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, Final
+
+import aiohttp
+from aiohappyeyeballs import AddrInfoType, start_connection
+from aiohttp.abc import AbstractResolver, ResolveResult
+
+from raftchaos.http_client import NoResponseError, describe_connect_error, http_session
+from raftchaos.model.explore.findings import PROBE_HEADER
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.base import WebParameters
+from raftchaos.model.probes.failures import (
+    AddressForbidden,
+    CertificatesUnreadable,
+    ClosedAfterAccept,
+    ClosedWithoutResponse,
+    ConnectFailed,
+    ConnectionBroken,
+    ConnectRefused,
+    HelperFailed,
+    HostNotFound,
+    InvalidHttpResponse,
+    LocalNetworkError,
+    NetworkFailure,
+    PendingOperation,
+    ResolverFailed,
+    TlsHandshakeFailed,
+    TunnelRejected,
+)
+from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.response import HttpResponse, read_response
+from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
+from raftchaos.threads import DedicatedThread
+
+_LOCAL_RESOURCE_ERRNOS: Final = frozenset(
+    {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EADDRNOTAVAIL}
+)
+"""The errors that mean that this machine has run out of a resource. The service is not to blame for them."""
+_HOST_NOT_FOUND_ERRNOS: Final = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
+"""The errors with which a name server states that a name does not exist or has no address.
+
+Any other error means that the lookup itself failed.
+"""
+_KEEP_ALIVE_SECONDS: Final = 86_400.0
+"""The time for which an idle keep-alive connection stays open."""
+_EARLY_CLOSE_SECONDS: Final = 0.05
+"""The time to wait for a new connection to be closed. It allows a proxy to try the service behind it."""
+_HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
+"""The delay before the next address is tried in parallel, as RFC 8305 recommends."""
+
+
+class ServiceUnreachableError(Exception):
+    """The service could not be reached, or did not respond with HTTP."""
+
+    def __init__(self, failure: NetworkFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
+
+
+class _ClosedAfterAcceptError(ConnectionError):
+    """The server closed a new connection before anything was sent."""
+
+
+def connect_failure(error: OSError) -> NetworkFailure:
+    """Classify the error of an attempt to open a TCP connection."""
+    if isinstance(error, _ClosedAfterAcceptError):
+        return ClosedAfterAccept()
+    if isinstance(error, socket.gaierror):
+        return HostNotFound()
+    if error.errno == errno.ECONNREFUSED:
+        return ConnectRefused()
+    return ConnectFailed(describe_connect_error(error))
+
+
+def request_failure(error: Exception) -> NetworkFailure:
+    """Classify the error of an HTTP request, without its message: that may contain the URL, which may be a secret."""
+    if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
+        tls_error = getattr(error, "certificate_error", None) or error.os_error
+        return TlsHandshakeFailed(getattr(tls_error, "verify_message", None))
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return connect_failure(error.os_error)
+    if isinstance(error, aiohttp.ClientHttpProxyError):
+        return TunnelRejected(error.status)
+    if isinstance(error, aiohttp.ClientResponseError):
+        return InvalidHttpResponse()
+    if isinstance(error, NoResponseError):
+        return ClosedWithoutResponse()
+    return ConnectionBroken(type(error).__name__)
+
+
+class _WorkerResolver(AbstractResolver):
+    """An aiohttp resolver that runs one lookup at a time in its own worker, where a hang blocks nothing else."""
+
+    def __init__(self, worker: DedicatedThread) -> None:
+        self.worker = worker
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
+    ) -> list[ResolveResult]:
+        """Return the addresses of a host. Raises OSError if the lookup fails or an earlier one still hangs."""
+        return [
+            ResolveResult(
+                hostname=host, host=address, port=port, family=address_family, proto=0, flags=socket.AI_NUMERICHOST
+            )
+            for address_family, address in await self.worker.run(resolve_host, host, port, int(family))
+        ]
+
+    async def close(self) -> None:
+        """Do nothing, because the resolver holds no resources."""
+
+
+class ServiceClient:
+    """The client through which one probe or load reaches its service."""
+
+    def __init__(self, access: ProbeAccess) -> None:
+        self._access = access
+        self._resolver = _WorkerResolver(access.create_worker("the lookup of its name"))
+        self._certificate_worker = access.create_worker("the reading of its certificates")
+        self._lookup_lock = asyncio.Lock()
+        self._awaiting_secrets = False
+        self._tls: ssl.SSLContext | None = None
+        self._keep_alive_session: aiohttp.ClientSession | None = None
+
+    @property
+    def pending_operation(self) -> PendingOperation | None:
+        """The local preparation of a request that is still under way, if any."""
+        if self._awaiting_secrets:
+            return "secret"
+        if self._certificate_worker.busy:
+            return "certificates"
+        if self._resolver.worker.busy:
+            return "dns"
+        return None
+
+    async def resolve(self, host: str, port: int) -> list[AddrInfoType]:
+        """Return the addresses of a service. Raises OSError."""
+        entries = await self._resolver.resolve(host, port)
+        return [(entry["family"], socket.SOCK_STREAM, 0, "", (entry["host"], port)) for entry in entries]
+
+    async def check_addresses(
+        self, addresses: Sequence[AddrInfoType], deadline: asyncio.Timeout | None = None
+    ) -> float:
+        """Connect to one of the addresses, check that the connection stays open, and close it. Raises OSError.
+
+        A proxy or load balancer accepts a connection even if the service behind it is down, and then closes it
+        immediately. This method waits briefly to detect that.
+
+        Args:
+            deadline: The caller's timeout for the service. It is disabled as soon as the connection is established.
+
+        Returns:
+            The seconds spent waiting after the connection was established, which are not the service's latency.
+        """
+        loop = asyncio.get_running_loop()
+        with await self._connect_socket(addresses) as connection:
+            connected_at = loop.time()
+            if deadline is not None:
+                deadline.reschedule(None)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_EARLY_CLOSE_SECONDS):
+                    if not await loop.sock_recv(connection, 1):
+                        raise _ClosedAfterAcceptError
+            return loop.time() - connected_at
+
+    async def open_stream(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Open a TCP stream. Concurrent calls are allowed. Raises OSError."""
+        async with self._lookup_lock:
+            addresses = await self.resolve(host, port)
+        return await asyncio.open_connection(sock=await self._connect_socket(addresses))
+
+    async def _connect_socket(self, addresses: Sequence[AddrInfoType]) -> socket.socket:
+        return await start_connection(
+            addresses, happy_eyeballs_delay=_HAPPY_EYEBALLS_DELAY_SECONDS, socket_factory=self._create_socket
+        )
+
+    async def check_connection(self, host: str, port: int, deadline: asyncio.Timeout | None = None) -> float:
+        """Resolve a host, and return the result of `check_addresses` for it.
+
+        Raises:
+            ServiceUnreachableError: The service did not accept the connection.
+            ProbeUnavailableError: This machine could not make the attempt.
+        """
+        try:
+            return await self.check_addresses(await self.resolve(host, port), deadline)
+        except OSError as error:
+            self._raise_if_local_problem(error)
+            raise ServiceUnreachableError(connect_failure(error)) from None
+
+    def create_session(self, tls: ssl.SSLContext | bool = True, **connector_options: Any) -> aiohttp.ClientSession:
+        """Create an HTTP session without a timeout. `connector_options` are passed to `aiohttp.TCPConnector`."""
+        return http_session(
+            connector=aiohttp.TCPConnector(
+                ssl=tls, resolver=self._resolver, socket_factory=self._create_socket, **connector_options
+            ),
+            timeout=aiohttp.ClientTimeout(total=None),
+            auto_decompress=False,
+            cookie_jar=aiohttp.DummyCookieJar(),
+        )
+
+    @contextlib.asynccontextmanager
+    async def _session_for_request(
+        self, tls: ssl.SSLContext | bool, keep_alive: bool
+    ) -> AsyncIterator[aiohttp.ClientSession]:
+        if not keep_alive:
+            async with self.create_session(tls, force_close=True, use_dns_cache=False) as session:
+                yield session
+            return
+        if self._keep_alive_session is None:
+            self._keep_alive_session = self.create_session(tls, limit=1, keepalive_timeout=_KEEP_ALIVE_SECONDS)
+        yield self._keep_alive_session
+
+    async def close(self) -> None:
+        """Close the keep-alive connection, if there is one."""
+        if self._keep_alive_session is not None:
+            await self._keep_alive_session.close()
+
+    async def fetch(
+        self,
+        parameters: WebParameters,
+        url: str,
+        method: str = "GET",
+        body: str | None = None,
+        *,
+        key: str = "",
+        keep_alive: bool = False,
+    ) -> HttpResponse:
+        """Send one HTTP request, and read the beginning of the response.
+
+        Args:
+            key: The probe's key, which is needed to obtain its secrets.
+            keep_alive: Whether to keep the connection open for the next request.
+
+        Raises:
+            ServiceUnreachableError: The service could not be reached, or did not respond with HTTP.
+            ProbeUnavailableError: This machine could not send the request.
+        """
+        # Compression is declined because a body can expand to a thousand times its size.
+        headers = {"Accept-Encoding": "identity", "User-Agent": "raftchaos", PROBE_HEADER: "1"}
+        headers |= {name: value for name, value in (parameters.headers or {}).items() if isinstance(value, str)}
+        secret_headers = await self._fetch_secret_headers(parameters, key)
+        tls = await self.tls_context(parameters) if url.startswith("https:") else True
+        options: dict[str, Any] = {"allow_redirects": False, "proxy": parameters.proxy_url}
+        try:
+            async with (
+                self._session_for_request(tls, keep_alive) as session,
+                session.request(method, url, headers=headers | secret_headers, data=body, **options) as raw_response,
+            ):
+                # Strip a scheme such as "Bearer".
+                secrets = [secret.split(maxsplit=1)[-1] for secret in secret_headers.values()]
+                response = await read_response(raw_response, secrets)
+                raw_response.close()  # Discard the rest of the body.
+                return response
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            self._raise_if_local_problem(getattr(error, "os_error", error))
+            raise ServiceUnreachableError(request_failure(error)) from None
+
+    async def _fetch_secret_headers(self, parameters: WebParameters, key: str) -> dict[str, str]:
+        """Return the headers whose values come from this peer's secret files."""
+        self._awaiting_secrets = parameters.uses_secret
+        if not self._awaiting_secrets:
+            return {}
+        try:
+            headers: dict[str, str] = await self._access.run_privileged(key)
+        except OSError as error:
+            raise ProbeUnavailableError(HelperFailed(str(error))) from None
+        self._awaiting_secrets = False
+        return headers
+
+    async def tls_context(self, parameters: WebParameters | LoadParameters) -> ssl.SSLContext:
+        """Return the TLS context, and load its CA certificates on first use. Raises ProbeUnavailableError."""
+        if self._tls is None:
+            ca_certificates = ""
+            protects_secret = isinstance(parameters, WebParameters) and parameters.uses_secret
+            try:
+                if parameters.verify:
+                    ca_certificates = await self._certificate_worker.run(
+                        read_ca_certificates, parameters.ca_file or "", protects_secret
+                    )
+                self._tls = _create_tls_context(ca_certificates, parameters.verify)
+            except OSError as error:
+                raise ProbeUnavailableError(
+                    CertificatesUnreadable(parameters.ca_file, error.strerror or str(error))
+                ) from None
+        return self._tls
+
+    def _create_socket(self, address_info: AddrInfoType) -> socket.socket:
+        """Create the socket for a resolved address. The policy thus applies regardless of the name that led there."""
+        return self._access.start_connect(str(address_info[4][0]), int(address_info[4][1]))
+
+    def local_failure(self, error: object) -> AddressForbidden | LocalNetworkError | None:
+        """Return why this machine did not attempt a connection, or None if it did."""
+        if isinstance(error, AddressBlockedError):  # A name whose other addresses failed too raises another error.
+            return AddressForbidden(str(error.strerror))
+        if isinstance(error, OSError) and error.errno in _LOCAL_RESOURCE_ERRNOS:
+            return LocalNetworkError(error.strerror or str(error))
+        return None
+
+    def _raise_if_local_problem(self, error: object) -> None:
+        """Raise ProbeUnavailableError unless the service is to blame for the error."""
+        if failure := self.local_failure(error):
+            raise ProbeUnavailableError(failure) from None
+        if isinstance(error, socket.gaierror) and error.errno not in _HOST_NOT_FOUND_ERRNOS:
+            raise ProbeUnavailableError(ResolverFailed(str(error.strerror))) from None
+        if isinstance(error, OSError) and self._resolver.worker.busy:
+            raise ProbeUnavailableError(LocalNetworkError(error.strerror or str(error))) from None
+
+
+@functools.lru_cache(8)
+def _create_tls_context(ca_certificates: str, verify: bool) -> ssl.SSLContext:
+    """Create a client's TLS context. The result is cached because parsing certificates takes milliseconds.
+
+    Raises:
+        ssl.SSLError: `ca_certificates` is not valid.
+    """
+    if verify:
+        return ssl.create_default_context(cadata=ca_certificates or None)  # A machine may have no trusted certificates.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

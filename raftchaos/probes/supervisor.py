@@ -1,0 +1,161 @@
+"""The main process's supervisors for the child processes that run probes and send loads.
+
+A child process is started when there is work for it, and is replaced if it dies.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.clock import Clock
+from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.ipc import LoadAssignment, LoadReport, ProbeAssignment, ProbeReport, ProbeResult
+from raftchaos.records.frames import encode_frame, frame_receiver
+from raftchaos.records.record import Record
+from raftchaos.subprocesses import spawn
+from raftchaos.subprocesses.child import ChildProcess
+
+_EXIT_GRACE_SECONDS: Final = 1.0  # A child process has this long to exit by itself.
+
+
+class _OnDemandProcess(ChildProcess):
+    """A child process that works on its latest assignment, and is stopped after a minute without work."""
+
+    def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
+        options = [*options, "--link-local"] if policy.allow_link_local else options
+        options = [*options, *(f"--closed={port}" for port in sorted(policy.blocked_ports))]
+        command = spawn.python_command("-m", "raftchaos.probes", *options)
+        # Only the latest assignment matters.
+        super().__init__(name, command, max_queued=1, environment=spawn.sandbox_environment())
+        self._clock = clock
+        self._last_needed_at = clock.boot()
+
+    @abstractmethod
+    def _current_assignment(self) -> Record | None:
+        """Return the assignment for the child process, or None if there is no work."""
+
+    def _send_assignment(self, assignment: Record) -> None:
+        """Queue a new assignment, and start the child process if there is work."""
+        self._enqueue(encode_frame(assignment))
+        if self._current_assignment() is not None:
+            self._should_run.set()
+
+    # ---- Lifecycle
+
+    def _timeouts(self) -> tuple[int, float]:
+        return limits.PROBES_SILENCE_TIMEOUT, _EXIT_GRACE_SECONDS
+
+    def _on_tick(self) -> None:
+        now = self._clock.boot()
+        if self._current_assignment() is not None:
+            self._last_needed_at = now
+        if now - self._last_needed_at > limits.PROBES_IDLE_TIMEOUT:
+            self._should_run.clear()
+
+    def _on_process_lost(self, reason: str) -> None:
+        """Queue the assignment for the replacement process, or do not start one if there is no work."""
+        if (assignment := self._current_assignment()) is not None:
+            self._enqueue(encode_frame(assignment))
+        else:
+            self._should_run.clear()
+
+
+class ProbeProcess(_OnDemandProcess):
+    """The supervisor of the probe process, which runs each probe immediately and then at its interval.
+
+    No method waits for the process. While the process is dead or frozen there are no results, which says nothing about
+    the service.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        policy: ProbePolicy,
+        on_result: Callable[[ProbeResult], None],
+    ) -> None:
+        directory_options = {"--plugins": policy.plugin_dir, "--secrets": policy.secret_dir}
+        options = [
+            f"{name}={directory.absolute()}" for name, directory in directory_options.items() if directory is not None
+        ]
+        super().__init__("probes", clock, options, policy)
+        self._on_result = on_result
+        self._probes: Mapping[str, ResolvedProbe] = {}
+
+    def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
+        """Replace the set of probes. Each result carries its probe's key, and unchanged probes keep their schedule."""
+        if probes != self._probes:
+            self._probes = dict(probes)
+            self._send_assignment(ProbeAssignment(self._probes))
+
+    def prestart(self) -> None:
+        """Start the process before the first probe is assigned. It stops as usual if it stays idle."""
+        self._should_run.set()
+
+    def _current_assignment(self) -> Record | None:
+        return ProbeAssignment(self._probes) if self._probes else None
+
+    def _create_receiver(self) -> Callable[[bytes], None]:
+        return frame_receiver(ProbeReport, self._on_report, limits.MAX_PROBES_MESSAGE_BYTES)
+
+    def _on_report(self, message: ProbeReport) -> None:
+        for result in message.results:
+            if result.key in self._probes:  # A check may have been running when its probe was withdrawn.
+                self._on_result(result)
+
+
+class LoadProcess(_OnDemandProcess):
+    """The supervisor of the load process, which sends loads while this node holds its lease.
+
+    Every lease renewal is forwarded, so the load process stops sending on time even if the main process is frozen.
+    """
+
+    def __init__(self, clock: Clock, policy: ProbePolicy, on_bucket: Callable[[str, bytes], None]) -> None:
+        """Create the supervisor. `on_bucket` receives a load's key and its encoded traffic bucket every second."""
+        super().__init__("load", clock, ["--load"], policy)
+        self._on_bucket = on_bucket
+        self._loads: Mapping[str, ResolvedLoad] = {}
+        self._audits: Mapping[str, WriteAuditRequest] = {}
+        self._lease_end = 0.0
+        self.on_audit_report: Callable[[str, WriteAuditStatus], None] = lambda key, report: None
+        """Receives a load's key and each new report of its write audit."""
+
+    def set_audits(self, audits: Mapping[str, WriteAuditRequest]) -> None:
+        """Replace the set of write audits, by load key. Audits that are not listed are discarded."""
+        if audits != self._audits:
+            self._audits = dict(audits)
+            self._send_assignment(self._build_assignment())
+
+    def _build_assignment(self) -> LoadAssignment:
+        return LoadAssignment(self._loads, self._lease_end, self._audits)
+
+    def set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
+        """Replace the set of loads. Each traffic bucket is reported with its load's key."""
+        if loads != self._loads:
+            self._loads = dict(loads)
+            self._send_assignment(self._build_assignment())
+
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Send the new end of the lease to the load process."""
+        self._lease_end = end
+        if self._loads or self._audits:
+            self._send_assignment(self._build_assignment())
+
+    def on_lapsed(self, epoch: int) -> None:
+        """Do nothing, because the load process detects the end of the lease by itself."""
+
+    def _current_assignment(self) -> Record | None:
+        return self._build_assignment() if self._loads or self._audits else None
+
+    def _create_receiver(self) -> Callable[[bytes], None]:
+        return frame_receiver(LoadReport, self._on_report, limits.MAX_PROBES_MESSAGE_BYTES)
+
+    def _on_report(self, message: LoadReport) -> None:
+        for key, bucket in message.buckets:
+            self._on_bucket(key, bucket)
+        for key, report in message.audit_reports:
+            self.on_audit_report(key, report)

@@ -1,0 +1,232 @@
+"""The unprivileged operations of probes: connecting, resolving names and reading world-readable files.
+
+Each operation checks the object that a name has led to, not the name itself. A name could be redirected between the
+check and its use (a time-of-check to time-of-use race).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import ipaddress
+import os
+import re
+import socket
+import ssl
+import stat
+import struct
+from pathlib import Path
+from typing import Any, Final
+
+from raftchaos.address import is_link_local
+from raftchaos.files import read_regular_file
+from raftchaos.probes.base import ProbePolicy
+
+_PROC_SUPER_MAGIC: Final = 0x9FA0  # From linux/magic.h.
+
+# From linux/netlink.h and linux/rtnetlink.h.
+_NLM_F_REQUEST: Final = 1
+_NLMSG_HEADER_BYTES: Final = 16
+_RTA_HEADER_BYTES: Final = 4
+_RTM_GETROUTE: Final = 26
+_RTA_DST: Final = 1
+_RTN_LOCAL: Final = 2
+
+_MAX_NETLINK_REPLY_BYTES: Final = 4096
+_ROUTE_TYPE_OFFSET: Final = 23  # The position of `rtm_type` in a netlink reply.
+_MAX_SYMLINKS: Final = 40  # The kernel has the same limit.
+_MAX_CA_FILE_BYTES: Final = 1024 * 1024
+_PEM_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+
+
+class AddressBlockedError(PermissionError):
+    """The policy of this peer forbids connections to an address. The message gives the reason."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(errno.EACCES, reason)
+
+
+class ConnectingSocket(socket.socket):
+    """A non-blocking socket whose connection attempt has already started."""
+
+    def connect(self, address: Any) -> None:
+        """Report that the attempt is in progress, so that the event loop waits for it."""
+        raise BlockingIOError(errno.EINPROGRESS, os.strerror(errno.EINPROGRESS))
+
+
+def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket:
+    """Start to connect to an IP address, and return the socket without waiting.
+
+    Raises:
+        AddressBlockedError: The policy forbids the address.
+        OSError: The attempt failed immediately.
+    """
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
+        udp_socket.connect((host, port))  # This sends nothing, but makes the kernel reveal the real destination.
+        destination = udp_socket.getpeername()
+    if not policy.allow_link_local and is_link_local(destination[0]):
+        raise AddressBlockedError(
+            f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local may contact"
+        )
+    if port in policy.blocked_ports and _is_local_address(_parse_ip(destination[0])):
+        raise AddressBlockedError(f"{port} is a port of this peer itself, which experiments may not contact")
+    tcp_socket = ConnectingSocket(family, socket.SOCK_STREAM)
+    try:
+        tcp_socket.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            socket.socket.connect(tcp_socket, destination)
+    except OSError:
+        tcp_socket.close()
+        raise
+    return tcp_socket
+
+
+def _is_local_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    """Return whether an address belongs to this machine, according to the kernel's routing table."""
+    packed = address.packed
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    # A `struct rtmsg`, followed by one attribute that holds the destination.
+    query = struct.pack("BB10xHH", family, 8 * len(packed), _RTA_HEADER_BYTES + len(packed), _RTA_DST) + packed
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
+        netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _RTM_GETROUTE, _NLM_F_REQUEST) + query)
+        return netlink.recv(_MAX_NETLINK_REPLY_BYTES)[_ROUTE_TYPE_OFFSET] == _RTN_LOCAL
+
+
+def resolve_host(host: str, port: int, family: int) -> list[tuple[int, str]]:
+    """Return the address family and the IP address of each result of a DNS lookup. Raises OSError."""
+    try:
+        address_infos = socket.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
+    except UnicodeError as error:
+        raise OSError(errno.EINVAL, str(error)) from None
+    return [(int(address_family), str(address[0])) for address_family, _, _, _, address in address_infos]
+
+
+def read_public_file(path: str, max_bytes: int) -> tuple[float, bytes]:
+    """Return the modification time and the first `max_bytes` of a world-readable file. Raises OSError.
+
+    If `max_bytes` is 0, the file does not have to be readable, but every user must be able to reach its path.
+    """
+    file_stat, data = _stat_and_read_public(path, max_bytes)
+    return file_stat.st_mtime, data
+
+
+def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = False) -> str:
+    """Return the CA certificates in a file, in PEM format. Raises OSError.
+
+    Args:
+        path: The file, or an empty string for the certificates that this machine trusts.
+        protects_secret: Whether the request carries a secret. The file then decides which servers can receive the
+            secret, so only root or the current user may be able to write it.
+        public: Whether the file must be world-readable.
+    """
+    if not path:
+        return _read_system_certificates()
+    if public:
+        file_stat, data = _stat_and_read_public(path, _MAX_CA_FILE_BYTES)
+    else:
+        data = read_regular_file(Path(path), _MAX_CA_FILE_BYTES)
+        file_stat = os.stat(path)
+    trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)  # In a user namespace, the host's root is not UID 0.
+    if protects_secret and (file_stat.st_uid not in trusted_uids or file_stat.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
+        raise PermissionError(errno.EACCES, "others can change it, and would get the secret")
+    text = data.decode("ascii", "replace")
+    if _PEM_CERTIFICATE.search(text) is None:
+        raise OSError(errno.EINVAL, "it has none")
+    return text
+
+
+def _read_system_certificates() -> str:
+    """Return the certificates that this machine trusts, without duplicates.
+
+    Like OpenSSL, this reads one bundle file and a directory of files with hashed names. Most certificates are in both.
+    """
+    verify_paths = ssl.get_default_verify_paths()
+    unique_certificates = dict[str, None]()
+    files = [Path(verify_paths.cafile)] if verify_paths.cafile else []
+    files += sorted(Path(verify_paths.capath).glob("[0-9a-f]*.[0-9]")) if verify_paths.capath else []
+    for file in files:
+        with contextlib.suppress(OSError):
+            unique_certificates |= dict.fromkeys(
+                _PEM_CERTIFICATE.findall(read_regular_file(file, _MAX_CA_FILE_BYTES).decode("ascii", "replace"))
+            )
+    return "\n".join(unique_certificates)
+
+
+def _stat_and_read_public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
+    try:
+        with contextlib.ExitStack() as stack:
+            parent_fd, name, file_stat = _resolve_public_path(path, stack)
+            if not max_bytes:
+                return file_stat, b""
+            if not stat.S_ISREG(file_stat.st_mode):
+                raise OSError(errno.EINVAL, "it is not a regular file")
+            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
+            file = stack.enter_context(open(os.open(name, flags, dir_fd=parent_fd), "rb"))
+            file_stat = os.fstat(file.fileno())  # The file may have been replaced since the path was resolved.
+            if not stat.S_ISREG(file_stat.st_mode) or not file_stat.st_mode & stat.S_IROTH:
+                raise PermissionError
+            return file_stat, file.read(max_bytes)
+    except PermissionError:
+        message = "only world-readable files can be checked"
+        raise PermissionError(errno.EACCES, message) from None
+
+
+def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    address = ipaddress.ip_address(text.partition("%")[0])
+    return getattr(address, "ipv4_mapped", None) or address
+
+
+def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
+    """Resolve a path through directories that every user may enter.
+
+    Like the kernel, this opens one component at a time, so that no directory can be replaced after it was checked.
+
+    Returns:
+        A descriptor of the final parent directory, the name in that directory, and the status of the file. The
+        descriptor stays open until `stack` exits.
+    """
+
+    def open_component(name: str, directory_fd: int | None) -> int:
+        fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory_fd)
+        stack.callback(os.close, fd)
+        return fd
+
+    parent_fd = current_fd = open_component("/", None)
+    name = "."
+    symlink_count = 0
+    remaining_components = path.split("/")[::-1]
+    while remaining_components:
+        component = remaining_components.pop()
+        if component in ("", "."):
+            continue
+        if not os.fstat(current_fd).st_mode & stat.S_IXOTH:
+            raise PermissionError
+        component_fd = open_component(component, current_fd)
+        component_stat = os.fstat(component_fd)
+        if component.isdigit() and _is_on_procfs(current_fd):
+            # /proc/PID reveals the memory layout of a process, including this one, which would help an attacker.
+            raise PermissionError
+        if not stat.S_ISLNK(component_stat.st_mode):
+            parent_fd = current_fd
+            name = component
+            current_fd = component_fd
+            continue
+        target = os.readlink("", dir_fd=component_fd)
+        symlink_count += 1
+        if symlink_count > _MAX_SYMLINKS:
+            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+        remaining_components.extend(target.split("/")[::-1])
+        if target.startswith("/"):
+            parent_fd = current_fd = open_component("/", None)
+            name = "."
+    return parent_fd, name, os.fstat(current_fd)
+
+
+def _is_on_procfs(directory_fd: int) -> bool:
+    """Return whether a directory is on a proc file system."""
+    statfs_buffer = (ctypes.c_long * 32)()
+    if ctypes.CDLL(None, use_errno=True).fstatfs(directory_fd, statfs_buffer) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return int(statfs_buffer[0]) == _PROC_SUPER_MAGIC

@@ -1,0 +1,135 @@
+"""The write audit's client for a service that stores and returns records over HTTP."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Container, Iterator
+from typing import Final
+
+import aiohttp
+
+from raftchaos import limits
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import ErrorStatus
+from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
+from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
+
+_MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
+_SUCCESS_STATUSES: Final = range(200, 300)
+_NOT_FOUND_STATUSES: Final = (404, 410)
+
+
+class HttpStore(Store):
+    """A store behind an HTTP API whose response format is unknown.
+
+    A record counts as present if its name occurs in a response. A response may mention each record several times, for
+    example as an ID and in a link. A record therefore counts as duplicated only if it is mentioned twice as often as
+    usual.
+
+    If the URL contains the placeholder `RECORD_PLACEHOLDER`, each record is read with its own request. Otherwise, one
+    request lists all records.
+    """
+
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
+        super().__init__(url, load, audit_id, access)
+        self.preserves_order = load.ledger is not None and load.ledger.ordered
+        self.reads_all_records = RECORD_PLACEHOLDER in url
+        self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
+        self._session: aiohttp.ClientSession | None = None
+
+    def _insert_record_name(self, text: str, number: int) -> str:
+        """Replace the placeholder in `text` with the name of a record.
+
+        The suffix ensures that no name is a prefix of another, which a search would also match.
+        """
+        return text.replace(RECORD_PLACEHOLDER, f"{self.audit_id}-{number}-r")
+
+    async def _request(self, number: int, *, is_write: bool) -> aiohttp.ClientResponse:
+        if is_write:
+            method = self.load.method
+            body = self.load.body
+        else:
+            method = "GET"
+            body = None
+        tls = await self.tls_context() if self.url.startswith("https:") else True
+        if self._session is None:
+            self._session = self.client.create_session(tls, limit=0, ttl_dns_cache=1)
+        headers = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
+        for name, value in (self.load.headers or {}).items():
+            if is_write or RECORD_PLACEHOLDER not in value:
+                headers[name] = self._insert_record_name(value, number)
+        headers["X-Request-ID"] = f"{self.audit_id}-{method}-{number}"
+        url = self._insert_record_name(self.url, number)
+        data = body and self._insert_record_name(body, number)
+        return await self._session.request(method, url, headers=headers, data=data, allow_redirects=False)
+
+    async def write(self, number: int) -> int:
+        async with await self._request(number, is_write=True) as response:
+            async for _ in response.content.iter_any():
+                pass
+        if response.status not in _SUCCESS_STATUSES:
+            raise StoreOperationError(ErrorStatus(response.status))
+        return response.status
+
+    async def read(self, last_number: int) -> list[int]:
+        if RECORD_PLACEHOLDER not in self.url:
+            return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
+        # No record has the number 0, so any mention of it is an echo of the request.
+        echo_count = (await self._count_mentions(0, [0]))[0]
+        counts: Counter[int] = Counter()
+        numbers = iter(range(1, last_number + 1))
+        try:
+            async with asyncio.TaskGroup() as group:
+                for _ in range(MAX_CONNECTIONS):
+                    group.create_task(self._read_records(numbers, counts, echo_count))
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return _infer_copies(+counts)
+
+    async def _read_records(self, numbers: Iterator[int], counts: Counter[int], echo_count: int) -> None:
+        """Read the records in `numbers` one by one, and store in `counts` how often each is mentioned.
+
+        Args:
+            echo_count: How often a response repeats the requested name even if the record does not exist.
+        """
+        for number in numbers:
+            counts[number] = (await self._count_mentions(number, [number]))[number] - echo_count
+
+    async def _count_mentions(self, number: int, counted_numbers: Container[int]) -> Counter[int]:
+        """Send the read request for a record, and count how often the response mentions each of `counted_numbers`.
+
+        The counter is ordered by first mention. The response is streamed, not held in memory.
+        """
+        mentions: Counter[int] = Counter()
+        async with (
+            asyncio.timeout(self.load.timeout_seconds if RECORD_PLACEHOLDER in self.url else None),
+            await self._request(number, is_write=False) as response,
+        ):
+            if response.status in _NOT_FOUND_STATUSES and RECORD_PLACEHOLDER in self.url:
+                return mentions
+            if response.status not in _SUCCESS_STATUSES:
+                raise StoreOperationError(ErrorStatus(response.status))
+            tail = b""
+            max_name_length = len(self._insert_record_name(RECORD_PLACEHOLDER, 10**9))
+            async for data in response.content.iter_any():
+                if response.content.total_bytes > _MAX_RESPONSE_BYTES:
+                    raise StoreResponseError(f"its response has more than {_MAX_RESPONSE_BYTES} bytes")
+                *parts, tail = self._name_pattern.split(tail + data)
+                mentions.update(mentioned for mentioned in map(int, parts[1::2]) if mentioned in counted_numbers)
+                tail = tail[-max_name_length:]  # A name may continue in the next chunk.
+        return mentions
+
+    async def close(self) -> None:
+        if self._session is not None:
+            session = self._session
+            self._session = None
+            await session.close()
+
+
+def _infer_copies(mentions: Counter[int]) -> list[int]:
+    """Convert mention counts to a list of record numbers, in which a duplicated record appears twice."""
+    mentions_per_copy = min(mentions.values(), default=1)
+    return [number for number, count in mentions.items() for _ in range(min(count // mentions_per_copy, 2))]

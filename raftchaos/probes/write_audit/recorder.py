@@ -1,0 +1,236 @@
+"""The write audit of one load on one node: records each write, and reads the records back after the faults."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Final
+
+import aiohttp
+
+from raftchaos import limits
+from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
+from raftchaos.http_client import describe_connect_error
+from raftchaos.model.probes.failures import (
+    ErrorStatus,
+    NewestRecordsMissing,
+    NoRecordsListed,
+    NothingToVerify,
+    ProbeFailure,
+    ReadBackFailed,
+    ReadBackTimeout,
+    RecordsDisappearing,
+    RecordsStillAppearing,
+    ResponseTimeout,
+    SenderWithoutLease,
+    StoreFailure,
+    StoreRequestFailed,
+    StoreTlsFailed,
+    TooManyWrites,
+)
+from raftchaos.model.spec.write_audit import protocol_of
+from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.service_client import connect_failure, request_failure
+from raftchaos.probes.write_audit.http import HttpStore
+from raftchaos.probes.write_audit.kafka import KafkaStore
+from raftchaos.probes.write_audit.postgresql import PostgreSqlStore
+from raftchaos.probes.write_audit.redis import RedisStore
+from raftchaos.probes.write_audit.store import Store, StoreOperationError, StoreResponseError
+
+_STORE_TYPES: Final[dict[str, type[Store]]] = {
+    "http": HttpStore,
+    "redis": RedisStore,
+    "postgresql": PostgreSqlStore,
+    "kafka": KafkaStore,
+}
+_STORE_ERRORS: Final = (
+    StoreResponseError,
+    StoreOperationError,
+    OSError,
+    ValueError,
+    OverflowError,
+    aiohttp.ClientError,
+)
+_REREAD_INTERVAL_SECONDS: Final = 2.0
+_OPEN_WRITES_POLL_SECONDS: Final = 0.05
+
+
+class WriteAuditRecorder:
+    """Performs and verifies the writes of one load. It exists as long as the load, including its pauses."""
+
+    def __init__(self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool]) -> None:
+        """Create a recorder. It does not read from the store while `has_lease` returns false."""
+        load = self._load = assignment.sends
+        assert load.ledger is not None
+        assert load.url is not None
+        self._audit_spec = load.ledger
+        self._has_lease = has_lease
+        self._assignment = assignment
+        self._audit_id = f"raftchaos-{secrets.token_hex(6)}"
+        self._write_log = WriteLog()
+        self._sender_count = assignment.senders
+        store_type = _STORE_TYPES[protocol_of(load.url)]
+        self._write_store = store_type(load.url, load, self._audit_id, access)
+        # Reads use their own connections.
+        self._read_store = store_type(load.ledger.read or load.url, load, self._audit_id, access)
+        self._started_at = asyncio.get_running_loop().time()
+        self._verification_due = asyncio.Event()
+        self._has_confirmed_write = False
+        self._is_finished = False
+        self._pending_report: Callable[[], WriteAuditStatus] | None = None
+        self._write_failure: StoreFailure | None = None  # The last failure before any write was confirmed.
+        self.update(assignment)
+
+    def update(self, assignment: WriteAuditRequest) -> None:
+        """Apply the latest assignment from the main process."""
+        self._sender_count = max(self._sender_count, assignment.senders)
+        if assignment.is_due:
+            self._verification_due.set()
+
+    def take_report(self) -> WriteAuditStatus | None:
+        """Return the report that has not been sent to the main process yet, if there is one."""
+        make_report = self._pending_report
+        self._pending_report = None
+        return None if make_report is None else make_report()
+
+    def _elapsed_seconds(self) -> float:
+        return asyncio.get_running_loop().time() - self._started_at
+
+    def _queue_report(
+        self, write_count: int, confirmed: int, findings: WriteAuditFindings | None, failure: ProbeFailure | None
+    ) -> None:
+        failed = write_count - confirmed
+        self._pending_report = lambda: WriteAuditStatus(
+            self._audit_id,
+            int(1000 * self._elapsed_seconds()),
+            self._sender_count,
+            confirmed,
+            failed,
+            self._is_finished,
+            findings,
+            failure,
+        )
+
+    # ---- Writing
+
+    async def write(self) -> tuple[int, StoreFailure | None]:
+        """Write the next record, with the audit's retries and within the load's timeout.
+
+        Returns:
+            The HTTP status of the last response or 0, and the failure or None if the write was confirmed.
+        """
+        number = self._write_log.begin_write(self._elapsed_seconds())
+        confirmed = False  # A canceled write is recorded as unconfirmed.
+        try:
+            status, failure = await self._write_with_retries(number)
+            confirmed = failure is None
+        finally:
+            self._write_log.end_write(number, self._elapsed_seconds(), confirmed=confirmed)
+        # Until the first write is confirmed, each new kind of failure is reported, and so is that confirmation.
+        if not (self._has_confirmed_write or self._is_finished) and (confirmed or failure != self._write_failure):
+            self._has_confirmed_write = confirmed
+            self._write_failure = failure
+            self._queue_report(1, int(confirmed), None, failure)
+        return status, failure
+
+    async def _write_with_retries(self, number: int) -> tuple[int, StoreFailure | None]:
+        attempts = self._audit_spec.retries + 1
+        timeout_seconds = self._load.timeout_seconds / attempts
+        for _ in range(attempts):
+            try:
+                async with asyncio.timeout(timeout_seconds):
+                    return await self._write_store.write(number), None
+            except _STORE_ERRORS as error:
+                failure = _store_failure(error, timeout_seconds)
+        status = failure.status if isinstance(failure, ErrorStatus) else 0
+        return status, failure
+
+    # ---- Verification after the faults
+
+    async def run(self) -> None:
+        """Verify the writes when the faults have ended, then wait. Close the connections when canceled."""
+        try:
+            await self._verification_due.wait()
+            await asyncio.sleep(self._audit_spec.settle_seconds)
+            last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
+            overflow = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
+            while not self._write_log.all_ended(last_number):  # noqa: ASYNC110 - Every write has a timeout.
+                await asyncio.sleep(_OPEN_WRITES_POLL_SECONDS)
+            findings, failure = await self._verify(last_number)
+            self._is_finished = True
+            self._queue_report(last_number, self._write_log.count_confirmed(last_number), findings, failure or overflow)
+            await asyncio.Event().wait()
+        finally:
+            await self._write_store.close()
+            await self._read_store.close()
+
+    async def _verify(self, last_number: int) -> tuple[WriteAuditFindings | None, ProbeFailure | None]:
+        """Read back the records up to `last_number`, and return the findings or the reason why there are none.
+
+        A write may take time to become visible, in a queue or on its way to a replica. Records therefore count as lost
+        only if a further read finds no more of them. If the audit reads from a different URL, the second read is
+        delayed by the settle time, so that the last write has had that time too.
+        """
+        confirmed_count = self._write_log.count_confirmed(last_number)
+        failure: ProbeFailure = ReadBackTimeout()
+        if not confirmed_count:
+            return None, NothingToVerify(self._write_failure)
+        previous: WriteAuditFindings | None = None
+        settle_seconds = self._audit_spec.settle_seconds if self._audit_spec.read else 0.0
+        try:
+            async with asyncio.timeout(self._assignment.read_timeout_seconds + settle_seconds):
+                while True:
+                    try:
+                        findings, highest_number = await self._read_back(last_number)
+                    except _STORE_ERRORS as error:
+                        failure = ReadBackFailed(_store_failure(error, self._load.timeout_seconds))
+                    else:
+                        if not findings.lost.count or (
+                            previous is not None and findings.lost.count >= previous.lost.count
+                        ):
+                            break
+                        if previous is None:
+                            await asyncio.sleep(settle_seconds)
+                        previous = findings
+                        failure = RecordsStillAppearing()
+                    await asyncio.sleep(_REREAD_INTERVAL_SECONDS)
+        except TimeoutError:
+            return None, failure
+        # Records that seem lost may only be missing from the page that the store returned.
+        if findings.lost.count and previous is not None and not self._read_store.reads_all_records and highest_number:
+            if self._write_log.count_confirmed(highest_number) < confirmed_count:
+                return None, NewestRecordsMissing(highest_number)
+            if findings.lost.count > previous.lost.count:
+                return None, RecordsDisappearing()
+        # If no record is found at all, a wrong read URL is more likely than a total loss.
+        if findings.lost.count == confirmed_count and self._audit_spec.read is not None:
+            return None, NoRecordsListed(confirmed_count)
+        return findings, None
+
+    async def _read_back(self, last_number: int) -> tuple[WriteAuditFindings, int]:
+        """Read the store once, and return the findings and the highest record number in it, or 0."""
+        if not self._has_lease():
+            raise StoreOperationError(SenderWithoutLease())
+        await self._read_store.close()  # An old connection may lead to a server that has since been demoted.
+        numbers = await self._read_store.read(last_number)
+        return self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order), max(
+            numbers, default=0
+        )
+
+
+def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:
+    """Classify the error of a write or a read."""
+    if isinstance(error, StoreOperationError):
+        return error.failure
+    if isinstance(error, TimeoutError):
+        return ResponseTimeout(timeout_seconds)
+    if isinstance(error, ssl.SSLError) and not isinstance(error, aiohttp.ClientError):
+        return StoreTlsFailed(getattr(error, "verify_message", None))
+    if isinstance(error, aiohttp.ClientError | ValueError):
+        return request_failure(error)
+    if isinstance(error, ConnectionRefusedError | socket.gaierror):
+        return connect_failure(error)
+    return StoreRequestFailed(describe_connect_error(error) if isinstance(error, OSError) else str(error))

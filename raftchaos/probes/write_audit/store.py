@@ -1,0 +1,155 @@
+"""The interface of the data stores that a write audit can use, and a connection pool for their clients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from typing import Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
+from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.service_client import ServiceClient
+
+RECORD_TTL_SECONDS: Final = 86_400
+"""The time for which records remain in a store that can expire them."""
+MAX_CONNECTIONS: Final = 10
+"""The maximum number of connections from one load to a store. This is a typical pool size."""
+_MAX_MESSAGE_BYTES: Final = 64 * 1024  # The loads of all experiments share the memory of one process.
+_MAX_RECORD_DIGITS: Final = 9
+
+
+class StoreResponseError(Exception):
+    """A store responded with an error or violated its protocol. The message may quote the store."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("".join(letter if letter.isprintable() else " " for letter in message[:MAX_TEXT_BYTES]))
+
+
+class StoreOperationError(Exception):
+    """A write or read failed in a way that has its own kind of failure."""
+
+    def __init__(self, failure: StoreFailure) -> None:
+        super().__init__(failure)
+        self.failure = failure
+
+
+def parse_record_number(digits: bytes) -> int:
+    """Parse the number of a record, or raise StoreResponseError.
+
+    The length is limited because a million very long numbers would exhaust the memory.
+    """
+    if len(digits) > _MAX_RECORD_DIGITS or not digits.isdigit():
+        raise StoreResponseError("it has a record that no load has written")
+    return int(digits)
+
+
+class Store(ABC):
+    """A client that writes or reads the numbered records of one write audit.
+
+    The methods have no timeouts; callers apply their own. Every method may raise StoreResponseError,
+    StoreOperationError, OSError, ValueError or aiohttp.ClientError.
+    """
+
+    preserves_order = True
+    """Whether `read` returns the records in the order in which they were written."""
+    reads_all_records = True
+    """Whether `read` is guaranteed to see all records, not just one page of them."""
+
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
+        self.url = url
+        self.load = load
+        self.audit_id = audit_id
+        self.client = ServiceClient(access)
+        self._tls_lock = asyncio.Lock()
+
+    @abstractmethod
+    async def write(self, number: int) -> int:
+        """Write a record without retrying, and wait for the confirmation. Return the HTTP status, or 0."""
+
+    @abstractmethod
+    async def read(self, last_number: int) -> list[int]:
+        """Return the numbers of the stored records, including at least those up to `last_number`.
+
+        A number appears once for each copy of its record. More than two copies may be reported as two.
+        """
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Close all connections."""
+
+    async def tls_context(self) -> ssl.SSLContext:
+        """Return the TLS context with the certificates that the load trusts."""
+        try:
+            async with self._tls_lock:
+                return await self.client.tls_context(self.load)
+        except ProbeUnavailableError as error:
+            if not isinstance(error.failure, CertificatesUnreadable | HelperFailed):
+                raise  # Reading certificates fails in no other way.
+            raise StoreOperationError(error.failure) from None
+
+
+class StoreConnection(NamedTuple):
+    """A connection to a store."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    async def read_exactly(self, count: int, extra_limit: int = 0) -> bytes:
+        """Read `count` bytes. Reject a count above the message size limit, which `extra_limit` raises."""
+        if not 0 <= count <= _MAX_MESSAGE_BYTES + extra_limit:
+            raise StoreResponseError(f"it announces {count} bytes, expected at most {_MAX_MESSAGE_BYTES + extra_limit}")
+        try:
+            return await self.reader.readexactly(count)
+        except asyncio.IncompleteReadError:
+            raise ConnectionError("the connection ended without a response") from None
+
+
+class PooledStore(Store):
+    """A store with its own TCP protocol and a connection pool. If one connection fails, all idle ones are closed."""
+
+    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
+        super().__init__(url, load, audit_id, access)
+        self.url_parts = urlsplit(url)
+        self.user = unquote(self.url_parts.username or "")
+        self.password = unquote(self.url_parts.password or "")
+        self.path = unquote(self.url_parts.path[1:])
+        self._idle: list[StoreConnection] = []
+        self._pool_slots = asyncio.Semaphore(MAX_CONNECTIONS)
+
+    @abstractmethod
+    async def open_ready_connection(self, cleanup: contextlib.ExitStack) -> StoreConnection:
+        """Open a connection with `connect`, and perform the handshake that makes it ready for requests."""
+
+    async def connect(self, host: str, port: int, cleanup: contextlib.ExitStack) -> StoreConnection:
+        """Open a TCP connection, which is aborted when `cleanup` exits."""
+        connection = StoreConnection(*await self.client.open_stream(host, port))
+        cleanup.callback(connection.writer.transport.abort)
+        return connection
+
+    @contextlib.asynccontextmanager
+    async def pooled_connection(self) -> AsyncIterator[StoreConnection]:
+        """Borrow a connection from the pool. It returns to the pool only if the block raises no error."""
+        async with self._pool_slots:
+            with contextlib.ExitStack() as cleanup:
+                cleanup.callback(self._abort_idle_connections)
+                if self._idle:
+                    connection = self._idle.pop()
+                    cleanup.callback(connection.writer.transport.abort)
+                else:
+                    connection = await self.open_ready_connection(cleanup)
+                yield connection
+                cleanup.pop_all()
+                self._idle.append(connection)
+
+    async def close(self) -> None:
+        self._abort_idle_connections()
+
+    def _abort_idle_connections(self) -> None:
+        for connection in self._idle:  # Abort first, because a writer that is collected while open emits a warning.
+            connection.writer.transport.abort()
+        self._idle.clear()
