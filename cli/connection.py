@@ -15,7 +15,7 @@ import click
 
 from raftchaos.address import DEFAULT_API
 from raftchaos.cli import PEER_VARIABLE
-from raftchaos.cli.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
+from raftchaos.cli.views.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
 from raftchaos.errors import START_A_PEER, RaftchaosError
 from raftchaos.hints import Hint, InspectWith, RunCommand
 

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator
 from typing import BinaryIO, NamedTuple
 
-from raftchaos.cli.moments import parse_timestamp
+from raftchaos.cli.timeparse import parse_timestamp
 from raftchaos.errors import UsageError
 
 HEADER = "timestamp,value"

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from raftchaos import limits
-from raftchaos.cli.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
+from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.files import read_bytes
 from raftchaos.hints import DidYouMean, Hint, RunCommand

@@ -93,7 +93,7 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        module = importlib.import_module(f"raftchaos.cli.{cmd_name}")
+        module = importlib.import_module(f"raftchaos.cli.commands.{cmd_name}")
         command: click.Command = module.command
         return command
 
@@ -105,7 +105,7 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:
-        from raftchaos.cli.output import print_note, quoted_command, typed_command
+        from raftchaos.cli.views.output import print_note, quoted_command, typed_command
 
         try:
             return super().invoke(ctx)
@@ -170,7 +170,7 @@ def run_and_exit() -> NoReturn:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. User errors are printed on stderr, without a traceback."""
-    from raftchaos.cli.output import SanitizedStream
+    from raftchaos.cli.views.output import SanitizedStream
 
     args = list(sys.argv[1:] if argv is None else argv)
     if args[:1] == ["help"]:
@@ -187,7 +187,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _run_and_report(args: list[str]) -> int:
     """Run a command, report its errors, and return its exit code."""
-    from raftchaos.cli.output import OutputClosedError, OutputFailedError, find_command
+    from raftchaos.cli.views.output import OutputClosedError, OutputFailedError, find_command
 
     try:
         try:
@@ -208,7 +208,7 @@ def _run_and_report(args: list[str]) -> int:
 
 def _run_command(args: list[str]) -> int:
     """Run a command and return its exit code. Errors of click and of file access become `RaftchaosError`."""
-    from raftchaos.cli.output import OutputFailedError
+    from raftchaos.cli.views.output import OutputFailedError
 
     try:
         code = cli.main(args, prog_name="raftchaos", standalone_mode=False, obj=tuple(args))
@@ -237,7 +237,7 @@ def _is_stdout_error(error: OSError) -> bool:
 
     That is the case if it was raised in click, which writes nothing else, in this module, or in the output module.
     """
-    from raftchaos.cli.output import SanitizedStream
+    from raftchaos.cli.views.output import SanitizedStream
 
     innermost = error.__traceback__
     if innermost is None:
@@ -256,7 +256,7 @@ def _discard_stdout() -> None:
 
 def report_error(error: RaftchaosError, *, output: str) -> int:
     """Print an error on stderr and return its exit code. For JSON or YAML, also print a problem document."""
-    from raftchaos.cli.output import show
+    from raftchaos.cli.views.output import show
 
     # If stderr is unusable, the exit code and stdout still report the error.
     with contextlib.suppress(OSError):

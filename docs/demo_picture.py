@@ -11,7 +11,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from raftchaos.cli.demo import outcome_parts, run_demo
+from raftchaos.cli.commands.demo import outcome_parts, run_demo
 
 PICTURE = Path(__file__).parent / "img" / "demo.svg"
 WIDTH = 46

@@ -25,7 +25,7 @@ import numpy as np
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
 from raftchaos.analytics.anomalies.tail_score import DEFAULT_HISTORY_SIZE
-from raftchaos.cli.analytics import parse_readings
+from raftchaos.cli.commands.analytics import parse_readings
 
 _ANSWER = re.compile(r"standard score ([-\d.]+) at threshold ([-\d.e]+)")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from raftchaos.cli.moments import parse_timestamp
+from raftchaos.cli.timeparse import parse_timestamp
 
 HEAD = "timestamp,value\n"
 

@@ -11,7 +11,7 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.cli.main import cli, main
-from raftchaos.cli.output import text_with_peer
+from raftchaos.cli.views.output import text_with_peer
 from raftchaos.core.fsm import commands
 from raftchaos.model.api.faults import ObservedFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.background import manual_start_reason
+from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.config import peer_settings
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import DEFAULT_API
+from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
-from raftchaos.cli.exec import command as exec_command
 from raftchaos.errors import Unreachable
 from raftchaos.identity import unix_socket
 

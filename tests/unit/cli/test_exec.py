@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos.api.views import proxy_view
-from raftchaos.cli import exec as program
+from raftchaos.cli.commands import exec as program
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses import host_override

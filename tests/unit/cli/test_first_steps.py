@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftchaos.cli import init_questions
+from raftchaos.cli import init_prompts
 from raftchaos.config import peer_settings, read_config
 from raftchaos.files import open_lock
 from raftchaos.onboarding import peer
@@ -30,7 +30,7 @@ GIVEN = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms"
 def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Socket]:
     """The sockets that are seen: none at first."""
     seen: list[Socket] = []
-    for module in (peer, init_questions):
+    for module in (peer, init_prompts):
         monkeypatch.setattr(module, "sockets", lambda: seen)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))

@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 
-from raftchaos.cli.names import with_task_id
+from raftchaos.cli.completion import with_task_id
 from raftchaos.client import Client
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.tasks import Tasks as Page

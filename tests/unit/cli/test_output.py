@@ -7,7 +7,7 @@ import os
 import pytest
 
 from raftchaos.cli.main import cli
-from raftchaos.cli.output import as_yaml, can_redraw, text_with_peer
+from raftchaos.cli.views.output import as_yaml, can_redraw, text_with_peer
 from raftchaos.model.schema.errors import Problems
 from raftchaos.model.schema.yaml_loader import read_yaml
 

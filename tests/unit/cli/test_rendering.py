@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rich.text import Text
 
-from raftchaos.cli.markup import escape_markup, render_markup
-from raftchaos.cli.output import escape, render, table
+from raftchaos.cli.views.markup import escape_markup, render_markup
+from raftchaos.cli.views.output import escape, render, table
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_piped_output_is_plain_and_neither_wrapped_nor_cut(
 def test_rich_is_imported_only_to_print_a_table(statement: str, imports_rich: bool) -> None:
     program = f"""
 import sys
-from raftchaos.cli.output import plain, render, show, table
+from raftchaos.cli.views.output import plain, render, show, table
 tasks = table('task')
 tasks.add_row(plain('[web]'))
 {statement}

@@ -29,7 +29,7 @@ ASKING = (
 )
 """What a command that only asks a peer does without."""
 
-RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.report", "raftchaos.model.explore.validation")
+RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.commands.report", "raftchaos.model.explore.validation")
 EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
 
 

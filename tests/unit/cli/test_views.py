@@ -10,9 +10,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli import output
-from raftchaos.cli.analytics_peer import format_health, format_lasting_effect
-from raftchaos.cli.display import (
+from raftchaos.cli.commands.analytics import format_health, format_lasting_effect
+from raftchaos.cli.commands.status import status_parts
+from raftchaos.cli.main import main, requested_output_format
+from raftchaos.cli.options import duration_seconds
+from raftchaos.cli.views import output
+from raftchaos.cli.views.dry_run import preview_parts
+from raftchaos.cli.views.output import escape, format_age, format_value, render, table
+from raftchaos.cli.views.progress import (
     BarDisplay,
     LineDisplay,
     progress_bar,
@@ -20,12 +25,7 @@ from raftchaos.cli.display import (
     select_visible_runs,
     task_progress,
 )
-from raftchaos.cli.dry_run import preview_parts
-from raftchaos.cli.main import main, requested_output_format
-from raftchaos.cli.options import duration_seconds
-from raftchaos.cli.output import escape, format_age, format_value, render, table
-from raftchaos.cli.status import status_parts
-from raftchaos.cli.task_view import format_active_seconds, format_counters, format_touched, task_exit_code, task_parts
+from raftchaos.cli.views.task import format_active_seconds, format_counters, format_touched, task_exit_code, task_parts
 from raftchaos.errors import NoQuorum, error_classes_by_code
 from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
 from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NoticeCounts, Quorum
@@ -333,7 +333,7 @@ def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_narrow_terminal_folds_no_status(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.cli.output.output_width", lambda: 80)
+    monkeypatch.setattr("raftchaos.cli.views.output.output_width", lambda: 80)
     done = run(status="revertFailed", endedMs=11_200, effects=[{"touched": 7, "requests": 9}], reason="long " * 20)
     render(*task_parts(task(done)))
     shown = capsys.readouterr().out

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from raftchaos.cli.demo import outcome_parts
-from raftchaos.cli.output import render
+from raftchaos.cli.commands.demo import outcome_parts
+from raftchaos.cli.views.output import render
 from raftchaos.demo.demonstration import STEPS, DemoOutcome, demo_experiment, is_kill_step_active
 from raftchaos.demo.failover import Failover
 from raftchaos.model.loader import parse_submission

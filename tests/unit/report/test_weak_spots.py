@@ -8,8 +8,8 @@ import pytest
 from junitparser import JUnitXml
 from msgspec.structs import replace
 
-from raftchaos.cli.display import LineDisplay
-from raftchaos.cli.output import as_yaml
+from raftchaos.cli.views.output import as_yaml
+from raftchaos.cli.views.progress import LineDisplay
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.mcp.answers import Task
 from raftchaos.model.api.report import TaskReport

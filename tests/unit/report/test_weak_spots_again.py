@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from h2.exceptions import ProtocolError
 
-from raftchaos.cli.output import as_yaml
+from raftchaos.cli.views.output import as_yaml
 from raftchaos.model.explore.findings import Findings, HeaderPropagation, ProxyReach
 from raftchaos.model.faults.proxy.explore import PER_REQUEST_TYPES
 from raftchaos.model.loader import load_documents, resolve

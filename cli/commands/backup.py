@@ -1,0 +1,45 @@
+"""`raftchaos backup`: save the state of the cluster to a file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import escape, show
+
+
+@click.command("backup")
+@click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
+@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of using the peer's local copy.")
+@client_options
+def command(file: Path, strong: bool, peers: str, output: str) -> None:
+    """Save the state of the cluster to FILE, which must not exist: nodes, tasks, history, halts.
+
+    Without a quorum, it saves the peer's local copy. `raftchaos restore` creates a cluster from it.
+
+    \b
+    Example:
+      raftchaos backup cluster.backup --strong
+    """
+    data = call_peer(peers, lambda client: client.backup(strong=strong))
+
+    from raftchaos.peer.recovery import write_backup
+
+    backup = write_backup(file, data)
+    summary = {
+        "file": str(file),
+        "bytes": len(data),
+        "cluster": backup.cluster,
+        "peer": backup.peer,
+        "release": backup.release,
+        "index": backup.index,
+        "wallMs": backup.wall_ms,
+    }
+    show(
+        output,
+        summary,
+        f"saved the state of {escape(backup.peer)} at index {backup.index} to {escape(file)}: {len(data)} bytes",
+    )

@@ -1,0 +1,58 @@
+"""`raftchaos ca`: the certificate authority of the cluster."""
+
+from __future__ import annotations
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.output import escape, show
+
+
+@click.group("ca", cls=CommandGroup)
+def command() -> None:
+    """Show and replace the certificate authority (CA) of the cluster.
+
+    \b
+    Example:
+      raftchaos ca show
+    """
+
+
+@command.command("show")
+@click.option("--pem", is_flag=True, help="Only the certificates, for curl --cacert and others.")
+@client_options
+def show_authority(pem: bool, peers: str, output: str) -> None:
+    """Show the trusted CAs, and which nodes do not have the newest yet.
+
+    \b
+    Example:
+      raftchaos ca show --pem > ca.pem
+    """
+    response = call_peer(peers, lambda client: client.authority())
+    if pem:
+        click.echo("".join(authority.certificate for authority in response.authorities), nl=False)
+        return
+    lines = [f"{authority.fingerprint}{'  signs' if authority.signs else ''}" for authority in response.authorities]
+    lines += [f"[yellow]{escape(name)}[/] {escape(reason)}" for name, reason in response.behind.items()]
+    show(output, response, *(lines or ["this cluster has no CA of its own"]))
+
+
+@command.command("rotate")
+@client_options
+def rotate(peers: str, output: str) -> None:
+    """Replace the CA without downtime: peers trust both, then get new certificates, then forget the old one.
+
+    A node that is down delays this until it comes back or is removed; `raftchaos ca show` names it. Create new join
+    tokens afterwards, and log in again on other machines.
+
+    \b
+    Example:
+      raftchaos ca rotate
+    """
+    new_authority = call_peer(peers, lambda client: client.rotate_authority())
+    show(
+        output,
+        new_authority,
+        f"the CA {escape(new_authority.fingerprint)} takes over; `raftchaos ca show` shows the progress",
+    )

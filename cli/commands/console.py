@@ -1,0 +1,84 @@
+"""`raftchaos console`: serve the web console locally, with the rights of the current user."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.address import is_loopback, parse_address
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import peer_option
+from raftchaos.cli.views.output import emit
+from raftchaos.errors import UsageError
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+
+
+@click.command("console")
+@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Local address; default: a free port.")
+@click.option("--no-browser", is_flag=True, help="Only print the link.")
+@peer_option
+def command(listen: str, no_browser: bool, peers: str) -> None:
+    """Serve the console on this machine until Ctrl-C, and open it in a browser.
+
+    The browser needs no token: it may do what this user may do. Its requests go to any reachable peer, so
+    the console outlives the loss of a peer. The link works once, for this user only, and expires after five minutes.
+
+    \b
+    Examples:
+      raftchaos console
+      raftchaos console --no-browser --listen 127.0.0.1:8080     then on your machine: ssh -L 8080:127.0.0.1:8080 HOST
+    """
+    host, port = parse_address(listen, what="--listen", any_port=True)
+    host = "127.0.0.1" if host == "localhost" else host
+    if not is_loopback(host) or ":" in host:
+        raise UsageError(
+            f"found --listen {listen}, expected an address such as 127.0.0.1:8080: this console is for its user only",
+            hint="each peer serves the console to others, at https://HOST:7480/ for those who have a token",
+        )
+
+    async def serve(client: Client) -> None:
+        from raftchaos.console.server import ConsoleServer
+
+        session = await client.session()
+        server = ConsoleServer(client)
+        async with server.serving(host, port):
+            link = server.link()
+            emit(f"the console, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
+            with contextlib.nullcontext() if no_browser else _open_in_browser(link):
+                await asyncio.Event().wait()
+
+    call_peer(peers, serve, warn_if_stale=False)
+
+
+@contextlib.contextmanager
+def _open_in_browser(link: str) -> Iterator[None]:
+    """Open `link` in the desktop's browser, if there is one, through a file that exists during the block.
+
+    The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
+    a file that redirects to the link and that only this user can read.
+    """
+    from raftchaos.subprocesses.spawn import start
+
+    if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
+        yield  # A text-mode browser would take over this terminal.
+        return
+    with contextlib.ExitStack() as stack, open(os.devnull, "w") as devnull:
+        try:  # The file is in the home folder because sandboxed browsers have a private /tmp.
+            file = stack.enter_context(
+                tempfile.NamedTemporaryFile("w", dir=Path.home(), prefix="raftchaos-console-", suffix=".html")
+            )
+            file.write(f'<meta http-equiv="refresh" content="0; url={link}">')
+            file.flush()
+            start(["xdg-open", file.name], os.environ, stdout=devnull, stderr=devnull, start_new_session=True)
+        except (OSError, RuntimeError):
+            emit("cannot open a browser: open the link yourself")
+        yield

@@ -1,0 +1,114 @@
+"""`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from raftchaos.address import DEFAULT_API, INSECURE
+from raftchaos.cli.contexts import credentials_for, require_addresses
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import colorize, escape, show, table
+from raftchaos.config import peer_settings, read_config
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
+from raftchaos.identity.unix_socket import find_socket
+
+if TYPE_CHECKING:
+    from raftchaos.onboarding.preflight import Check
+
+_PEER_TIMEOUT_SECONDS: Final = 2.0
+_AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
+"""The features that fail when a peer cannot be called."""
+
+
+@click.command("doctor")
+@click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Config file of the peer that is to run here; default: a peer without options.",
+)
+@client_options
+def command(config: Path | None, peers: str, output: str) -> int:
+    """Show what a peer needs on this machine, what does not work without it, and how to fix it. Changes nothing.
+
+    Checks as the current user; root can do more. Exit code 0: a peer can run here, and those named by --peer
+    respond, even if some faults do not work; 5: something failed.
+
+    \b
+    Examples:
+      raftchaos doctor
+      raftchaos doctor --config chaos/peer.yaml
+    """
+    from raftchaos.onboarding.preflight import Check, check_disk, check_machine
+
+    config_values = read_config(config) if config is not None else {}
+    try:
+        settings = peer_settings({}, config_values)
+        disk_check = check_disk(settings.data_dir)
+        data_dir_exists = os.path.isdir(settings.data_dir)
+    except HostEnvironmentError as error:  # The user has no home directory, as in many containers.
+        settings = peer_settings({"data-dir": "."}, config_values)
+        disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
+        data_dir_exists = False
+    peers_given = peers != DEFAULT_API
+    start_command = (
+        "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
+    )
+    scheme = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
+    peer_addresses = [scheme + address for address in (require_addresses(peers) if peers_given else [settings.listen])]
+    peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
+    peer_is_running = find_socket(settings.listen) is not None
+    # In a pod, for example, the running peer was given another data directory, so the default one is irrelevant.
+    uses_other_data_dir = peer_is_running and not data_dir_exists and config is None
+    checks = [] if uses_other_data_dir else [disk_check]
+    checks += check_machine(settings, running=peer_is_running)
+    checks += peer_checks
+    rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
+    for check in checks:
+        if check.state != "ok":
+            rows.add_row(
+                check.name, colorize(check.state), escape(check.found), ", ".join(check.affects), escape(check.fix)
+            )
+    passed_names = ", ".join(check.name for check in checks if check.state == "ok")
+    any_failed = any(check.state == "failed" for check in checks)
+    data = {"usable": not any_failed, "checks": [check._asdict() for check in checks]}
+    show(output, data, f"ok: {escape(passed_names)}", rows)
+    return HostEnvironmentError.spec.exit_code if any_failed else 0
+
+
+async def _check_peers(peers: Sequence[str], required: bool, start_command: str) -> list[Check]:
+    return await asyncio.gather(*(_check_peer(address, required, start_command) for address in peers))
+
+
+async def _check_peer(address: str, required: bool, start_command: str) -> Check:
+    """Check whether a peer responds at `address`.
+
+    Args:
+        address: The peer's API address.
+        required: Whether an unreachable peer is a failure, which it is if the user named it.
+        start_command: The command to suggest for starting the peer.
+    """
+    from raftchaos.client import Client
+    from raftchaos.onboarding.preflight import Check
+
+    check_name = f"peer {address}"
+    _, credentials = credentials_for(address, allow_fallback=False)
+    try:
+        async with Client([address], credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
+            status = await client.status()
+    except Unreachable as error:
+        fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"
+        return Check(check_name, "failed" if required else "limited", str(error), _AFFECTED_WITHOUT_PEER, fix)
+    except RaftchaosError as error:
+        return Check(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
+    description = f"{status.name} ({status.role}, {status.version})"
+    if status.unsafe:
+        return Check(check_name, "limited", description, ("new experiments",), "; ".join(status.unsafe))
+    return Check(check_name, "ok", description)

@@ -1,0 +1,76 @@
+"""`raftchaos freeze`: manage the periods in which no experiment may start."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.output import escape, format_local, show, table
+
+if TYPE_CHECKING:
+    from raftchaos.cli.views.output import TableContent
+    from raftchaos.model.api.schedules import FreezeView
+
+LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
+
+
+@click.group("freeze", cls=CommandGroup)
+def command() -> None:
+    """Add, list and remove periods in which no experiment starts; running ones continue."""
+
+
+@command.command("add")
+@click.option("--from", "begin", type=LOCAL_TIME, metavar="TIME", help="When it begins, in local time; default: now.")
+@click.option(
+    "--to", "end", type=LOCAL_TIME, metavar="TIME", required=True, help="When it ends, such as 2027-01-02T08:00."
+)
+@click.option("--reason", default="", help="The reason, which is shown to anyone who submits an experiment.")
+@client_options
+def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: str) -> None:
+    """Prevent experiments from starting during a period.
+
+    \b
+    Example:
+      raftchaos freeze add --from 2026-12-24 --to 2027-01-02T08:00 --reason "Christmas sale"
+    """
+    from_ms, to_ms = (int((boundary or datetime.now(UTC)).timestamp() * 1000) for boundary in (begin, end))
+    freezes = call_peer(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
+    show(output, {"freezes": freezes}, _freezes_table(freezes))
+
+
+@command.command("list")
+@client_options
+def list_(peers: str, output: str) -> None:
+    """List the periods in which no experiment starts.
+
+    \b
+    Example:
+      raftchaos freeze list
+    """
+    freezes = call_peer(peers, lambda client: client.freezes())
+    show(output, {"freezes": freezes}, _freezes_table(freezes))
+
+
+@command.command("remove")
+@click.argument("id_", metavar="ID")
+@client_options
+def remove(id_: str, peers: str, output: str) -> None:
+    """End the freeze ID early.
+
+    \b
+    Example:
+      raftchaos freeze remove freeze-1a2b3c4d
+    """
+    call_peer(peers, lambda client: client.thaw(id_))
+    show(output, {"removed": id_}, f"removed {escape(id_)}")
+
+
+def _freezes_table(freezes: tuple[FreezeView, ...]) -> TableContent:
+    rows = table("id", "from", "to", "reason", no_wrap=["id", "from", "to"])
+    for freeze in freezes:
+        rows.add_row(escape(freeze.id), format_local(freeze.from_ms), format_local(freeze.to_ms), escape(freeze.reason))
+    return rows

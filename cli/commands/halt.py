@@ -1,0 +1,40 @@
+"""`raftchaos halt`: the emergency stop, which reverts every fault at once."""
+
+from __future__ import annotations
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import escape, show
+from raftchaos.errors import Unreachable
+from raftchaos.hints import RunCommand
+
+
+@click.command("halt")
+@click.option("--reason", default="", help="The reason; shown to all users.")
+@client_options
+def command(reason: str, peers: str, output: str) -> None:
+    """Revert every fault at once and start nothing more, until `raftchaos resume`.
+
+    Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
+    network is split, name several peers with --peer.
+
+    \b
+    Example:
+      raftchaos halt --reason "customers complain"
+    """
+    try:
+        response = call_peer(peers, lambda client: client.halt(reason))
+    except Unreachable as error:
+        purpose = f"{error.hint}; to revert the faults of a machine without its peer"
+        error.hint = RunCommand(purpose, "raftchaos fault revert --all")
+        raise
+    notified_peers = ", ".join(response.told)
+    log_status = (
+        "it is in the log, so every peer obeys it"
+        if response.logged
+        else "[yellow]there is no quorum: it will be in the log as soon as there is one[/]"
+    )
+    headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
+    show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")

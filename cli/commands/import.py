@@ -1,0 +1,69 @@
+"""`raftchaos import`: convert the experiments of other tools to raftchaos documents."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftchaos.cli.files import FILES_ARGUMENT, read_texts
+from raftchaos.cli.views.output import as_yaml, emit, escape, show
+
+if TYPE_CHECKING:
+    from raftchaos.importers.source_document import Remark
+
+_EXIT_INCOMPLETE: Final = 4
+"""The exit code when a part of the input could not be converted."""
+
+
+@click.command("import")
+@FILES_ARGUMENT
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["yaml", "json"]),
+    default="yaml",
+    show_default=True,
+    help="yaml: only the documents; json: also what was not translated.",
+)
+def command(files: tuple[Path, ...], output: str) -> None:
+    """Print the experiments of other tools as documents of raftchaos.
+
+    FILES are resources of Chaos Mesh, orchestrations of mockforge.io, or configurations of toxiproxy. What cannot be
+    carried over is listed on standard error, with its line and the nearest equivalent; the exit code is then 4.
+
+    \b
+    Example:
+      raftchaos import pod-kill.yaml > experiment.yaml
+    """
+    from raftchaos.errors import InvalidDocument
+    from raftchaos.importers.dispatch import import_text
+
+    errors: list[InvalidDocument] = []
+    documents: list[dict[str, Any]] = []
+    lost: list[Remark] = []
+    decided: list[Remark] = []
+    ignored: list[Remark] = []
+    for name, text in read_texts(files):
+        try:
+            conversion = import_text(text.decode("utf-8-sig", errors="replace"), name)
+        except InvalidDocument as error:
+            errors.append(error)
+            continue
+        documents += conversion.documents
+        lost += conversion.remarks.lost
+        decided += conversion.remarks.decided
+        ignored += conversion.remarks.ignored
+    if errors and not (documents or lost):
+        raise errors[0]
+    if output == "json":
+        show("json", {"documents": documents, "lost": lost, "decided": decided, "ignored": ignored})
+    elif documents:
+        emit(as_yaml(documents))
+    error_lines = [error.message.splitlines()[-1].strip() for error in errors]
+    for title, remarks in (("Not carried over:", [*lost, *error_lines]), ("Please check:", decided)):
+        if remarks:
+            click.echo("\n".join([title, *(f"  {escape(str(remark))}" for remark in remarks)]), err=True)
+    if lost or error_lines:
+        raise SystemExit(_EXIT_INCOMPLETE)

@@ -1,0 +1,101 @@
+"""`raftchaos login`: verify and store the credentials for a cluster."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
+from raftchaos.cli.options import output_option
+from raftchaos.cli.views.output import escape, show
+from raftchaos.errors import UsageError
+from raftchaos.files import read_text
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.cluster import ClusterStatus
+
+
+@click.command("login")
+@click.argument("peers", metavar="HOST:PORT[,…]")
+@click.option(
+    "--name", metavar="NAME", default="default", show_default=True, help="Name of this cluster on this machine."
+)
+@click.option(
+    "--token-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with the token; default: RAFTCHAOS_TOKEN, or a prompt.",
+)
+@click.option(
+    "--ca",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with the cluster's CA; default: identified by the token.",
+)
+@click.option(
+    "--certificate",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="File with a certificate and its "
+    "key from `raftchaos token create --certificate`, instead of a token; with --ca.",
+)
+@output_option
+def command(
+    peers: str, name: str, token_file: Path | None, ca: Path | None, certificate: Path | None, output: str
+) -> None:
+    """Store a token for the cluster of these peers, so that commands on this machine need no other option.
+
+    \b
+    Example:
+      raftchaos login node-1.example:7480
+    """
+    import asyncio
+
+    from msgspec.structs import replace
+
+    from raftchaos.client import Client, Credentials
+
+    peer_addresses = require_addresses(peers)
+    if certificate is not None and ca is None:
+        raise UsageError(
+            "found --certificate without --ca", hint="`raftchaos ca show --pem` on a peer's machine prints it"
+        )
+    certificate_path = certificate.absolute() if certificate is not None else None
+    token = _read_token(token_file) if certificate_path is None else ""
+    ca_pem = read_text(ca) if ca is not None else ""
+
+    async def verify_credentials() -> tuple[Credentials, ClusterStatus]:
+        credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
+        if not ca_pem:
+            from raftchaos.client.endpoints import fetch_authority
+
+            pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
+            credentials = Credentials(credentials.token, authorities=pem.decode())
+        async with Client(peer_addresses, credentials=credentials) as client:
+            return credentials, await client.status()
+
+    credentials, status = asyncio.run(verify_credentials())
+    write_context(name, Login(peer_addresses, credentials.token, credentials.authorities, str(certificate_path or "")))
+    data = {"name": name, "peers": peer_addresses, "cluster": status.cluster, "file": str(contexts_file())}
+    show(output, data, f"logged in to the cluster {escape(status.cluster)} at {escape(', '.join(peer_addresses))}")
+
+
+def _read_token(file: Path | None) -> str:
+    """Read the token from `file`, the environment, a prompt or standard input, in that order."""
+    if file is not None:
+        return read_text(file).strip()
+    token = os.environ.get(TOKEN_VARIABLE)
+    if not token and sys.stdin is not None and sys.stdin.isatty():
+        return str(click.prompt("Token", hide_input=True, err=True))
+    token = token or ("" if sys.stdin is None else sys.stdin.readline().strip())
+    if not token:
+        raise UsageError(
+            "found no token",
+            hint=f"pass --token-file FILE, set {TOKEN_VARIABLE}, or pipe it in; `raftchaos token create NAME` on a "
+            "peer's machine makes one",
+        )
+    return token

@@ -1,0 +1,214 @@
+"""`raftchaos node`: inspect and manage the nodes in the cluster's registry.
+
+`force-new-cluster` recovers from the loss of a majority by creating a new cluster from one surviving node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftchaos.cli.completion import complete_node
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options, output_option
+from raftchaos.cli.views.nodes import nodes_table
+from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
+from raftchaos.errors import Refused, UsageError
+from raftchaos.files import absolute_path
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.cluster import NodeView
+    from raftchaos.peer.recovery import RecoveryCandidate
+
+
+@click.command("force-new-cluster")
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Data directory of the survivor; optional if this machine has only one.",
+)
+@click.option("--name", metavar="NAME", help="Name of the survivor, for the default of --data-dir.")
+@click.option("--yes-i-understand", "confirmed", is_flag=True, help="Do not ask for confirmation.")
+@output_option
+def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed: bool, output: str) -> None:
+    """Create a new cluster from one survivor, when the majority of the voters is lost for good.
+
+    Runs on the survivor's machine with its peer stopped, on the data directory. Choose the survivor with the highest
+    `lastTerm` in `raftchaos status -o json`, and among equals the highest `lastIndex`. Copy its data directory first.
+    The new cluster has a new id, so old members are refused. Empty their data directories before they start again, or
+    they continue as the old cluster.
+
+    \b
+    Example:
+      raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
+    """
+    from raftchaos.config import default_data_dir, find_local_data_dir
+    from raftchaos.peer.recovery import force_new_cluster, inspect_directory
+
+    folder = absolute_path(data_dir or (default_data_dir(name) if name else find_local_data_dir()))
+    candidate = inspect_directory(folder)
+    if not confirmed:
+        _confirm_data_loss(candidate)
+    cluster = force_new_cluster(folder)
+    state = candidate.log_summary
+    data: dict[str, Any] = {
+        "name": candidate.name,
+        "dataDir": str(folder),
+        "cluster": cluster,
+        "was": {"cluster": state.cluster_id, "members": sorted(state.members)},
+        "commitIndex": state.commit_index,
+        "lastTerm": state.last_term,
+        "lastIndex": state.last_index,
+    }
+    show(
+        output,
+        data,
+        f"{escape(candidate.name)} is the only voter of the new cluster {cluster}, which begins with entry "
+        f"{state.last_index + 1}",
+        f"start it: raftchaos peer --name {escape(candidate.name)} --data-dir {escape(folder)}",
+        "then remove the lost nodes, and let new peers join with empty data directories",
+    )
+
+
+def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
+    """Explain what may be lost, and raise `Refused` unless the user confirms twice."""
+    state = candidate.log_summary
+    name = candidate.name
+    other_members = ", ".join(sorted(set(state.members) - {name})) or "no other members"
+    click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)
+    click.echo(
+        f"Its log ends with entry {state.last_index} of term {state.last_term}; it knows that those up to "
+        f"{state.commit_index} are committed. Later ones are kept, although it is unknown whether they were. Whatever "
+        "the others committed and this log lacks is lost for good, even if it was confirmed.",
+        err=True,
+    )
+    try:
+        confirmed = click.confirm("Are the others lost for good?", err=True) and name == click.prompt(
+            f"Type the name of the survivor, {name}, to continue alone with it", err=True
+        )
+    except click.Abort:  # There is no user to answer.
+        confirmed = False
+    if not confirmed:
+        raise Refused("nothing was changed", hint="--yes-i-understand skips the confirmation")
+
+
+_DRAIN_POLL_SECONDS: Final = 0.5
+NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
+
+
+@click.group("node", cls=CommandGroup)
+def command() -> None:
+    """List, show, drain, promote and remove nodes; create a cluster from a survivor."""
+
+
+command.add_command(force_new_cluster_command)
+
+
+@command.command("list")
+@client_options
+def list_(peers: str, output: str) -> None:
+    """List the nodes.
+
+    \b
+    Example:
+      raftchaos node list -o json
+    """
+    nodes = call_peer(peers, lambda client: client.nodes())
+    show(output, {"nodes": nodes}, nodes_table(nodes))
+
+
+@command.command("show")
+@NODE_ARGUMENT
+@client_options
+def show_(name: str, peers: str, output: str) -> None:
+    """Show everything about the node NAME.
+
+    \b
+    Example:
+      raftchaos node show node-2
+    """
+    node = call_peer(peers, lambda client: client.node(name))
+    rows = table("", "")
+    rows.show_header = False
+    for key, value in to_builtins(node).items():
+        rows.add_row(escape(split_camel_case(key)), escape(format_value(value)))
+    show(output, node, rows)
+
+
+@command.command("drain")
+@NODE_ARGUMENT
+@click.option("--undo", is_flag=True, help="Allow new runs again.")
+@click.option("--wait", is_flag=True, help="Return when its last run has ended, so that its peer can be stopped.")
+@client_options
+def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
+    """Stop giving the node NAME new runs; its current runs continue.
+
+    \b
+    Example:
+      raftchaos node drain node-2 --wait
+      raftchaos node drain node-2 --undo
+    """
+    if undo and wait:
+        raise UsageError("found --undo and --wait, expected one of them")
+
+    async def request(client: Client) -> NodeView:
+        if undo:
+            return await client.undrain(name)
+        node = await client.drain(name)
+        while wait and node.live_runs:
+            await asyncio.sleep(_DRAIN_POLL_SECONDS)
+            node = await client.node(name)
+        return node
+
+    node = call_peer(peers, request)
+    if undo:
+        allowance = "runs again"
+    elif wait:
+        allowance = "no new runs, and has no active runs"
+    else:
+        allowance = "no new runs"
+    show(output, node, f"{escape(name)} accepts {allowance}")
+
+
+@command.command("promote")
+@NODE_ARGUMENT
+@client_options
+def promote(name: str, peers: str, output: str) -> None:
+    """Make the observer NAME a voter. Refused if there are seven voters.
+
+    \b
+    Example:
+      raftchaos node promote node-8
+    """
+    show(output, call_peer(peers, lambda client: client.promote(name)), f"{escape(name)} votes")
+
+
+@command.command("remove")
+@NODE_ARGUMENT
+@client_options
+def remove(name: str, peers: str, output: str) -> None:
+    """Remove the node NAME from the cluster. Refused while it is alive and has runs; drain it first.
+
+    \b
+    Example:
+      raftchaos node remove node-2
+    """
+    from raftchaos.model.state.nodes import NodeStatus
+
+    async def remove_node(client: Client) -> bool:
+        had_failed = (await client.node(name)).status is NodeStatus.FAILED
+        await client.remove_node(name)
+        return had_failed
+
+    lines = [f"{escape(name)} is no longer a member of the cluster"]
+    had_failed = call_peer(peers, remove_node)
+    if had_failed:
+        lines.append(
+            "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"
+        )
+    show(output, {"removed": name}, *lines)

@@ -1,0 +1,72 @@
+"""`raftchaos restore`: create a new cluster from a backup."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from raftchaos.cli.options import output_option
+from raftchaos.cli.views.output import escape, show
+from raftchaos.config import DEFAULT_RAFT_LISTEN
+from raftchaos.files import absolute_path
+
+
+@click.command("restore")
+@click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="A folder that no peer has used; `raftchaos peer --data-dir DIR` starts the cluster from it.",
+)
+@click.option("--name", metavar="NAME", help="Name of the peer; default: the name of this host.")
+@click.option(
+    "--raft-listen",
+    metavar="HOST:PORT",
+    default=DEFAULT_RAFT_LISTEN,
+    show_default=True,
+    help="The --raft-listen that the peer will be started with.",
+)
+@click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: its listen host.")
+@output_option
+def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> None:
+    """Create a new cluster of one peer in an empty folder, from the state that `raftchaos backup` saved in FILE.
+
+    Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), unfinished tasks end as
+    halted. History and halts in force are kept. Start no peer of the old cluster again.
+
+    \b
+    Example:
+      raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name node-1
+      raftchaos peer --data-dir /var/lib/raftchaos --name node-1
+    """
+    from raftchaos.clock import SystemClock
+    from raftchaos.config import check_name, default_name
+    from raftchaos.peer.membership import advertised_address
+    from raftchaos.peer.recovery import read_backup, restore
+
+    peer_name = name or default_name()
+    check_name(peer_name, "--name")
+    backup = read_backup(file)
+    address = advertised_address(raft_listen, advertise)
+    cluster, restoration = restore(
+        backup, absolute_path(data_dir), name=peer_name, address=address, clock=SystemClock()
+    )
+    data = {
+        "cluster": cluster,
+        "name": peer_name,
+        "dataDir": str(data_dir),
+        "index": restoration.index,
+        "from": {"cluster": backup.cluster, "peer": backup.peer, "index": backup.index, "wallMs": backup.wall_ms},
+        "tasksEnded": list(restoration.ended_tasks),
+        "nodesDropped": list(restoration.dropped_nodes),
+    }
+    show(
+        output,
+        data,
+        f"created the cluster {cluster} with the state of {escape(backup.peer)} at index {backup.index}",
+        f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
+        f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
+    )

@@ -1,0 +1,24 @@
+"""`raftchaos resume`: lift a halt."""
+
+from __future__ import annotations
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.output import escape, show
+
+
+@click.command("resume")
+@click.option("--halt", "halts", metavar="ID", multiple=True, help="Only the halt with this id; repeatable.")
+@client_options
+def command(halts: tuple[str, ...], peers: str, output: str) -> None:
+    """Lift the halts, so that experiments can start again. Halted tasks do not continue.
+
+    \b
+    Example:
+      raftchaos resume
+    """
+    response = call_peer(peers, lambda client: client.resume(list(halts) or None))
+    lifted = response.lifted
+    show(output, response, f"lifted: {escape(', '.join(lifted))}" if lifted else "nothing was halted")

@@ -1,0 +1,212 @@
+"""`raftchaos run`: validate experiment files, and preview, schedule or run their experiments."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, scenarios_of
+from raftchaos.cli.local_peer import ensure_peer
+from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
+from raftchaos.cli.views.output import escape, print_note, quoted_command, show
+from raftchaos.errors import RaftchaosError, Refused, UsageError
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.schedules import ScheduleView
+    from raftchaos.model.api.tasks import PreviewAnswer, TaskView
+    from raftchaos.model.loader import Document
+
+EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
+"""Exit codes from best to worst: passed, no verdict, failed, not reverted. The worst of several tasks counts."""
+
+
+@click.command("run")
+@FILES_ARGUMENT
+@SET_OPTION
+@click.option("--wait", is_flag=True, help="Follow the tasks until they end; the exit code is their outcome.")
+@click.option("--timeout", type=duration_seconds, metavar="TIME", help="With --wait: cancel a task that takes longer.")
+@click.option("--keep-running", is_flag=True, help="With --wait: leave the tasks running after Ctrl-C or --timeout.")
+@click.option(
+    "--report",
+    "reports",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    metavar="FILE",
+    help="Wait, and write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. May be given "
+    "several times.",
+)
+@click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show which nodes and runs would be touched. A search for weak "
+    "spots also observes traffic for up to a minute, with its load and without any fault.",
+)
+@client_options
+def command(
+    files: tuple[Path, ...],
+    settings: tuple[str, ...],
+    wait: bool,
+    timeout: float | None,
+    keep_running: bool,
+    reports: tuple[Path, ...],
+    together: bool,
+    dry_run: bool,
+    peers: str,
+    output: str,
+) -> int:
+    """Check the FILEs and submit every experiment in them. Those with a `schedule` run at the scheduled times.
+
+    A FILE may be a folder: all experiments in it. Several run one after another, which needs no --wait, and end in one
+    table; the exit code is that of the worst verdict.
+
+    With --wait the experiments end with this command: after Ctrl-C, SIGTERM or --timeout they are cancelled, and all
+    their faults are reverted when it returns.
+
+    \b
+    Examples:
+      raftchaos run experiment.yaml --dry-run
+      raftchaos run experiment.yaml --set region=eu-1 --set latencyMs=300
+      raftchaos run experiment.yaml scenarios.yaml --wait --timeout 600
+      raftchaos run experiment.yaml --report report.html --report junit.xml
+      raftchaos run chaos --report junit.xml
+    """
+    documents = read_documents(files, settings)
+    experiments = experiments_of(documents)
+    if not experiments:
+        raise UsageError("found no ChaosOrchestration in the files, so there is nothing to run")
+    scheduled = [document for document in experiments if document.data["spec"].get("schedule") is not None]
+    check_reports(reports, len(experiments) - len(scheduled))
+    no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
+    _print_exploration_costs(documents)
+    peers = ensure_peer(peers, files, no_start_reason=no_start_reason)
+    from raftchaos.cli.runner import cancel_on_signal
+
+    if dry_run:
+        return _dry_run(experiments, documents, peers, output)
+    if scheduled:
+        from raftchaos.cli.commands.schedule import schedule_parts
+
+        experiments = [document for document in experiments if document not in scheduled]
+        if not experiments and (wait or reports):
+            name = scheduled[0].name
+            raise UsageError(
+                f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
+                hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
+            )
+        schedules = call_peer(peers, lambda client: _save_schedules(client, scheduled, documents))
+        if not experiments:
+            show(
+                output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
+            )
+            return 0
+        for schedule in schedules:
+            print_note(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
+    runs_sequentially = len(experiments) > 1 and not together
+    if not (wait or reports or runs_sequentially):
+        views = call_peer(
+            peers, lambda client: cancel_on_signal(_submit_without_waiting(client, experiments, documents))
+        )
+        show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
+        return 0
+    from raftchaos.cli.hints import collect_corrections
+    from raftchaos.cli.views.task import task_exit_code, task_parts
+
+    finished: list[TaskView] = []
+    wait_options = WaitOptions(timeout, keep_running, together, reports)
+
+    async def run_all(client: Client) -> list[str]:
+        return await collect_corrections(
+            client, run_experiments(client, experiments, documents, wait_options, finished), finished
+        )
+
+    try:
+        corrections = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
+    except (RaftchaosError, KeyboardInterrupt, SystemExit):
+        if finished and output == "table":
+            show(output, None, verdicts_table(finished))
+        raise
+    show(output, {"tasks": finished}, *(task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]))
+    for correction in corrections:
+        print_note(f"hint: {correction}, then run it again: {quoted_command()}")
+    return max((task_exit_code(view) for view in finished), key=EXIT_CODES_BY_SEVERITY.index)
+
+
+def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
+    """Show what the experiments would do, and return the exit code that says whether all would be accepted."""
+    from raftchaos.cli.runner import cancel_on_signal
+    from raftchaos.cli.views.dry_run import observe_traffic, preview_parts
+
+    previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
+    observations: dict[str, TaskView] = {}
+    if any(experiment.data["spec"].get("explore") for experiment in experiments):
+        observations = call_peer(peers, lambda client: cancel_on_signal(observe_traffic(client, experiments, previews)))
+    parts = [part for preview in previews for part in preview_parts(preview, observations.get(preview.name))]
+    data: dict[str, object] = {"previews": previews}
+    if observations:
+        data["looks"] = list(observations.values())
+    show(output, data, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
+    return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
+
+
+def _print_exploration_costs(documents: Sequence[Document]) -> None:
+    """Print the cost of each exploration that affects all requests, before anything is submitted."""
+    if not any(document.data["spec"].get("explore") for document in documents):
+        return
+    from raftchaos.model.explore.sequential import describe_exploration_cost
+    from raftchaos.model.loader import resolve
+
+    for cost in filter(None, map(describe_exploration_cost, resolve(documents))):
+        print_note(f"note: {cost}")
+
+
+async def _save_schedules(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+) -> list[ScheduleView]:
+    return [
+        await client.save_schedule(experiment.source_data, scenarios=scenarios_of(experiment, documents))
+        for experiment in experiments
+    ]
+
+
+async def _submit_without_waiting(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+) -> list[TaskView]:
+    """Submit the experiments without waiting for their end, and warn about proxies that no client uses.
+
+    If a proxy is unused, this waits briefly, because the probes may soon make the service use it. An interruption
+    cancels the tasks, since the user has not seen their IDs yet.
+    """
+    from raftchaos.cli.hints import warn_about_unused_proxies
+    from raftchaos.cli.runner import owned_tasks
+
+    async with owned_tasks(
+        client, submit_experiments(client, experiments, documents, cancel_on_error=False), []
+    ) as views:
+        await warn_about_unused_proxies(client, views)
+    return views
+
+
+async def _preview(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+) -> tuple[list[PreviewAnswer], list[str]]:
+    """Return a preview of each experiment, and warnings about its proxies that no client uses."""
+    from raftchaos.cli.hints import unused_proxy_warnings
+
+    previews = [
+        await client.preview(experiment.source_data, scenarios=scenarios_of(experiment, documents))
+        for experiment in experiments
+    ]
+    warnings = [
+        line
+        for preview in previews
+        if preview.accepted and not preview.load
+        for line in await unused_proxy_warnings(client, preview)
+    ]
+    return previews, list(dict.fromkeys(warnings))

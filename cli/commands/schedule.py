@@ -1,0 +1,149 @@
+"""`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from raftchaos.cli.completion import complete_schedule
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.output import colorize, escape, format_local, show, table
+from raftchaos.cli.views.task import task_parts
+from raftchaos.model.state.statuses import ConcurrencyPolicy
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from raftchaos.model.api.schedules import ScheduleView
+
+SCHEDULE_ARGUMENT = click.argument("name", shell_complete=complete_schedule)
+_POLICY_DESCRIPTIONS: Final = {
+    ConcurrencyPolicy.FORBID: "skipped while its last task runs",
+    ConcurrencyPolicy.ALLOW: "also while its last task runs",
+    ConcurrencyPolicy.REPLACE: "cancels its last task if that still runs",
+}
+
+
+@click.group("schedule", cls=CommandGroup)
+def command() -> None:
+    """List, show, suspend, resume, trigger and delete schedules.
+
+    `raftchaos run FILE` adds one if the experiment has a `schedule`.
+    """
+
+
+@command.command("list")
+@client_options
+def list_(peers: str, output: str) -> None:
+    """List the schedules with their next and their last time.
+
+    \b
+    Example:
+      raftchaos schedule list
+    """
+    schedules = call_peer(peers, lambda client: client.schedules())
+    rows = table("schedule", "when", "next", "last", "started", "verdict", no_wrap=["schedule", "next"])
+    for schedule in schedules:
+        last_firing = schedule.firings[-1] if schedule.firings else None
+        rows.add_row(
+            escape(schedule.name),
+            escape(f"{schedule.when} ({schedule.time_zone})"),
+            _format_next_time(schedule),
+            format_local(last_firing.at_ms) if last_firing else "-",
+            escape(last_firing.task or last_firing.reason) if last_firing else "-",
+            colorize(last_firing.outcome) if last_firing else "-",
+        )
+    show(output, {"schedules": schedules}, rows)
+
+
+@command.command("show")
+@SCHEDULE_ARGUMENT
+@client_options
+def show_(name: str, peers: str, output: str) -> None:
+    """Show the schedule NAME: its next times, in the time zone of this machine, and the outcome of the last ones.
+
+    \b
+    Example:
+      raftchaos schedule show nightly
+    """
+    schedule = call_peer(peers, lambda client: client.schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
+
+
+@command.command("suspend")
+@SCHEDULE_ARGUMENT
+@client_options
+def suspend(name: str, peers: str, output: str) -> None:
+    """Suspend the schedule NAME. A task that it has started continues.
+
+    \b
+    Example:
+      raftchaos schedule suspend nightly
+    """
+    schedule = call_peer(peers, lambda client: client.suspend_schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
+
+
+@command.command("resume")
+@SCHEDULE_ARGUMENT
+@client_options
+def resume(name: str, peers: str, output: str) -> None:
+    """Resume the schedule NAME. Missed runs are not made up for.
+
+    \b
+    Example:
+      raftchaos schedule resume nightly
+    """
+    schedule = call_peer(peers, lambda client: client.resume_schedule(name))
+    show(output, schedule, *schedule_parts(schedule))
+
+
+@command.command("trigger")
+@SCHEDULE_ARGUMENT
+@client_options
+def trigger(name: str, peers: str, output: str) -> None:
+    """Run the experiment of the schedule NAME now, in addition to its scheduled runs.
+
+    \b
+    Example:
+      raftchaos schedule trigger nightly
+    """
+    view = call_peer(peers, lambda client: client.trigger_schedule(name))
+    show(output, view, *task_parts(view))
+
+
+@command.command("delete")
+@SCHEDULE_ARGUMENT
+@client_options
+def delete(name: str, peers: str, output: str) -> None:
+    """Delete the schedule NAME. A task that it has started continues.
+
+    \b
+    Example:
+      raftchaos schedule delete nightly
+    """
+    call_peer(peers, lambda client: client.delete_schedule(name))
+    show(output, {"deleted": name}, f"deleted {escape(name)}")
+
+
+def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
+    """Return the lines and the table that describe a schedule, with times in the local time zone."""
+    rows = table("was due", "task", "verdict", "reason", no_wrap=["was due", "task"])
+    for firing in schedule.firings:
+        rows.add_row(format_local(firing.at_ms), escape(firing.task), colorize(firing.outcome), escape(firing.reason))
+    upcoming = [format_local(at_ms) for at_ms in schedule.upcoming_ms[1:]]
+    return [
+        f"{escape(schedule.name)}: {escape(schedule.when)} ({escape(schedule.time_zone)}), "
+        f"{_POLICY_DESCRIPTIONS[schedule.policy]}"
+        + (f", saved by {escape(schedule.saved_by)}" if schedule.saved_by else ""),
+        f"next: {_format_next_time(schedule)}" + (f", then {', '.join(upcoming)}" if upcoming else ""),
+        *([rows] if schedule.firings else []),
+    ]
+
+
+def _format_next_time(schedule: ScheduleView) -> str:
+    if schedule.upcoming_ms:
+        return format_local(schedule.upcoming_ms[0])
+    return "suspended" if schedule.suspended else "never again"

@@ -1,0 +1,100 @@
+"""`raftchaos status`: an overview of the cluster."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.views.nodes import nodes_table
+from raftchaos.cli.views.output import escape, show, table, to_builtins
+from raftchaos.errors import Unreachable
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.cluster import ClusterStatus, NodeView
+
+_STARTUP_TIMEOUT_SECONDS: Final = 60.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+
+
+@click.command("status")
+@click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
+@click.option("--wait", is_flag=True, help="Wait for a peer that is starting, at most a minute.")
+@client_options
+def command(strong: bool, wait: bool, peers: str, output: str) -> None:
+    """Show the leader, the quorum, the nodes and halts, as the first reachable peer sees them.
+
+    \b
+    Examples:
+      raftchaos status --peer 127.0.0.1:7482
+      raftchaos status --wait
+    """
+
+    async def request(client: Client) -> tuple[ClusterStatus, tuple[NodeView, ...]]:
+        return await client.status(strong=strong), await client.nodes()
+
+    deadline = time.monotonic() + (_STARTUP_TIMEOUT_SECONDS if wait else 0)
+    while True:
+        try:
+            status, nodes = call_peer(peers, request, warn_if_stale=False)
+            break
+        except Unreachable:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), nodes_table(nodes))
+
+
+def status_parts(status: ClusterStatus) -> list[Any]:
+    """Return the table and the notes that describe the cluster as one peer sees it."""
+    quorum = status.quorum
+    reachable = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
+    unreachable = sorted(set(quorum.voters) - set(quorum.reachable))
+    reachable += f", not [yellow]{escape(', '.join(unreachable))}[/]" if unreachable else ""
+    rows = table("", "")
+    rows.show_header = False
+    rows.add_row("cluster", escape(status.cluster))
+    rows.add_row("peer", f"{escape(status.name)} ({escape(status.role)}, {escape(status.version)})")
+    if status.insecure:
+        rows.add_row("insecure", "[red]yes: no TLS, and anyone who can connect to a peer controls it[/]")
+    rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
+    missing = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
+    rows.add_row("quorum", reachable + missing)
+    if quorum.recovering:
+        rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
+    if status.observers:
+        rows.add_row("observers", str(len(status.observers)))
+    rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
+    notices = status.notices
+    if notices.waiting or notices.dropped:
+        rows.add_row("notices", f"{notices.waiting} waiting for their receivers, {notices.dropped} lost")
+    rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
+    safe = "[green]yes[/]" if not status.unsafe else f"[red]no[/]: {escape('; '.join(status.unsafe))}"
+    rows.add_row("safe to start", safe)
+    rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
+    return [rows, *status_notes(status)]
+
+
+def status_notes(status: ClusterStatus) -> list[Any]:
+    """Return a line for each halt, each problem, and each fault that is active at this peer."""
+    parts: list[Any] = []
+    parts += [
+        f"[red]halt[/] {escape(halt.id)} by {escape(halt.origin)}: {escape(halt.reason)}" for halt in status.halts
+    ]
+    if status.halts:
+        parts.append("`raftchaos resume` lifts the halt")
+    parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
+    parts += [
+        f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"
+        + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")
+        for fault in status.active_faults
+    ]
+    return parts
+
+
+def _staleness_suffix(status: ClusterStatus) -> str:
+    return f", [yellow]may be stale: {escape(status.stale_reason)}[/]" if status.stale else ""

@@ -1,0 +1,198 @@
+"""`raftchaos task`: inspect and control the experiments that the cluster has accepted."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftchaos import limits
+from raftchaos.cli.completion import complete_task, with_task_id
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.views.output import emit, escape, show, to_builtins
+from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.tasks import TaskView
+
+TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
+"""A task's ID, a unique prefix of it, or the name of an experiment, which selects its newest task."""
+
+
+@click.group("task", cls=CommandGroup)
+def command() -> None:
+    """List, show, watch, approve, cancel, rerun, pause and resume tasks."""
+
+
+@command.command("list")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, limits.MAX_PAGE_SIZE),
+    default=limits.DEFAULT_PAGE_SIZE,
+    show_default=True,
+    help="Maximum number of tasks.",
+)
+@click.option("--after", metavar="TASK", default="", help="Continue after this task of the previous page.")
+@client_options
+def list_(limit: int, after: str, peers: str, output: str) -> None:
+    """List the tasks: unfinished ones first, then the newest.
+
+    \b
+    Example:
+      raftchaos task list --limit 10
+    """
+    page = call_peer(peers, lambda client: client.tasks(limit=limit, after=after))
+    rows = tasks_table(page.tasks)
+    next_page_hint = [f"more: raftchaos task list --after {escape(page.next)}"] if page.next else []
+    show(output, page, rows, *next_page_hint)
+
+
+@command.command("show")
+@TASK_ARGUMENT
+@click.option("--verbose", is_flag=True, help="Also show the counters of each fault.")
+@client_options
+def show_(task: str, verbose: bool, peers: str, output: str) -> None:
+    """Show the task TASK with its steps, its runs and what they did.
+
+    \b
+    Example:
+      raftchaos task show checkout-resilience-1a2b3c4d
+    """
+
+    async def fetch_with_findings(client: Client) -> TaskView:
+        return await client.with_findings(await with_task_id(client, task, client.task))
+
+    view = call_peer(peers, fetch_with_findings)
+    show(output, view, *task_parts(view, verbose=verbose))
+
+
+@command.command("watch")
+@TASK_ARGUMENT
+@click.option("--timeout", type=duration_seconds, metavar="TIME", help="Maximum time to wait.")
+@client_options
+def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
+    """Follow the task TASK until it ends; the exit code is its outcome.
+
+    With `-o json` each event is written as a line of JSON, as it comes; the last line has the task as it ended.
+
+    \b
+    Example:
+      raftchaos task watch checkout-resilience-1a2b3c4d
+    """
+    from raftchaos.cli.runner import watch_task
+
+    if output == "json":
+        return task_exit_code(
+            call_peer(peers, lambda client: with_task_id(client, task, partial(_stream_events, client, timeout)))
+        )
+    view = call_peer(
+        peers, lambda client: with_task_id(client, task, lambda task_id: watch_task(client, task_id, timeout))
+    )
+    show(output, view, *task_parts(view))
+    return task_exit_code(view)
+
+
+async def _stream_events(client: Client, timeout: float | None, task: str) -> TaskView:
+    """Print the task's events as JSON lines while they arrive, and return the task once it has ended."""
+    from contextlib import aclosing
+
+    from raftchaos.cli.runner import wait_timeout_error
+
+    try:
+        async with asyncio.timeout(timeout), aclosing(client.watch(task)) as events:
+            async for event in events:
+                emit(json.dumps(event, ensure_ascii=False))
+    except TimeoutError:
+        raise wait_timeout_error(task, timeout) from None
+    view = await client.task(task)
+    emit(json.dumps({"type": "task", "task": to_builtins(view)}, ensure_ascii=False))
+    return view
+
+
+@command.command("cancel")
+@TASK_ARGUMENT
+@click.option("--reason", default="", help="The reason; stored with the task.")
+@client_options
+def cancel(task: str, reason: str, peers: str, output: str) -> None:
+    """Revert the faults of the task TASK and end it.
+
+    \b
+    Example:
+      raftchaos task cancel checkout-resilience-1a2b3c4d --reason "wrong service"
+    """
+    _change_task(peers, output, task, lambda client, task_id: client.cancel(task_id, reason=reason))
+
+
+@command.command("rerun")
+@TASK_ARGUMENT
+@click.option(
+    "--seed",
+    type=click.Choice(["same", "new"]),
+    default="same",
+    show_default=True,
+    help="new: choose random targets and times again.",
+)
+@client_options
+def rerun(task: str, seed: str, peers: str, output: str) -> None:
+    """Run the experiment of the task TASK again, as a new task.
+
+    \b
+    Example:
+      raftchaos task rerun checkout-resilience-1a2b3c4d --seed new
+    """
+    _change_task(peers, output, task, lambda client, task_id: client.rerun(task_id, new_seed=seed == "new"))
+
+
+@command.command("pause")
+@TASK_ARGUMENT
+@client_options
+def pause(task: str, peers: str, output: str) -> None:
+    """Pause the task TASK and revert its faults.
+
+    \b
+    Example:
+      raftchaos task pause checkout-resilience-1a2b3c4d
+    """
+    _change_task(peers, output, task, lambda client, task_id: client.pause(task_id))
+
+
+@command.command("resume")
+@TASK_ARGUMENT
+@client_options
+def resume(task: str, peers: str, output: str) -> None:
+    """Resume the paused task TASK.
+
+    Its steps continue for the time that they had left.
+
+    \b
+    Example:
+      raftchaos task resume checkout-resilience-1a2b3c4d
+    """
+    _change_task(peers, output, task, lambda client, task_id: client.resume_task(task_id))
+
+
+@command.command("approve")
+@TASK_ARGUMENT
+@client_options
+def approve(task: str, peers: str, output: str) -> None:
+    """Approve the task TASK, so that it begins.
+
+    Its submitter cannot approve it.
+
+    \b
+    Example:
+      raftchaos task approve checkout-resilience-1a2b3c4d
+    """
+    _change_task(peers, output, task, lambda client, task_id: client.approve(task_id))
+
+
+def _change_task(peers: str, output: str, task: str, change: Callable[[Client, str], Awaitable[Any]]) -> None:
+    """Call `change` with the task's full ID, and show the task that it returns."""
+    view = call_peer(peers, lambda client: with_task_id(client, task, partial(change, client)))
+    show(output, view, *task_parts(view))

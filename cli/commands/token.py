@@ -1,0 +1,164 @@
+"""`raftchaos token`: tokens for callers and for joining peers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftchaos.cli.completion import complete_token
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.views.output import escape, format_utc, show, table
+from raftchaos.errors import Conflict, UsageError
+from raftchaos.files import write_atomically
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.access import IssuedToken, JoinTokenView, Role, TokenView
+
+
+@click.group("token", cls=CommandGroup)
+def command() -> None:
+    """Create, list and revoke tokens for callers and joining peers.
+
+    \b
+    Example:
+      raftchaos token create ci --role operator --for 30d
+    """
+
+
+@command.command("create")
+@click.argument("name", required=False)
+@click.option(
+    "--role",
+    type=click.Choice(["viewer", "operator", "admin"]),
+    default="viewer",
+    show_default=True,
+    help="What its holder may do: read, also run experiments, or everything.",
+)
+@click.option("--join", is_flag=True, help="Create a token for joining peers, instead of one for a caller.")
+@click.option("--single", is_flag=True, help="With --join: valid for one peer only.")
+@click.option(
+    "--for",
+    "lifetime",
+    type=duration_seconds,
+    metavar="TIME",
+    help="How long it is valid, such as 30m, 12h or 90d; default 90d, for a join token 1h.",
+)
+@click.option(
+    "--certificate",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Create a certificate instead, and write it with its key to this file (mode 600).",
+)
+@client_options
+def create(
+    name: str | None,
+    role: Role,
+    join: bool,
+    single: bool,
+    lifetime: float | None,
+    certificate: Path | None,
+    peers: str,
+    output: str,
+) -> None:
+    """Create a token and show it; it is shown only once.
+
+    \b
+    Example:
+      raftchaos token create ci --role operator
+      raftchaos token create --join --single
+    """
+    if single and not join:
+        raise UsageError("--single applies only to join tokens", hint="use `--join --single` without a NAME")
+    if join and name is not None:
+        raise UsageError("found both a NAME and --join", hint="give only one of them")
+    if not join and name is None:
+        raise UsageError("found neither a NAME nor --join", hint="give one of them")
+    if certificate is not None:
+        if name is None:
+            raise UsageError("found --certificate and --join, expected one of them")
+        _create_certificate(name, role, lifetime, certificate, peers, output)
+        return
+
+    async def request(client: Client) -> tuple[IssuedToken, str]:
+        if name is not None:
+            return await client.create_token(name, role, lifetime), ""
+        issued = await client.create_join_token(seconds=lifetime, single=single)
+        return issued, (await client.status()).api_address
+
+    from raftchaos.config import join_command
+
+    issued, address = call_peer(peers, request)
+    if name is not None:
+        lines = [
+            escape(issued.token),
+            "",
+            f"This token for the {role} {escape(name)} is shown only once: "
+            "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
+        ]
+    else:
+        lines = [escape(join_command(issued.token, address))]
+    show(output, issued, *lines)
+
+
+def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
+    """Generate a key, have the cluster certify it, and write the key and the certificate to `file`."""
+    from raftchaos.identity.certificates import create_csr, key_to_pem, new_key
+
+    if file.exists():
+        raise Conflict(f"{file} already exists", hint="name another file")
+    key = new_key()
+
+    issued = call_peer(
+        peers, lambda client: client.create_certificate(name, role, create_csr(key, name).decode(), lifetime)
+    )
+    write_atomically(file, key_to_pem(key) + issued.certificate.encode())
+    data = {"name": name, "role": role, "file": str(file)}
+    show(output, data, f"wrote {escape(file)}: a certificate for the {role} {escape(name)}, with its key")
+
+
+@command.command("list")
+@client_options
+def list_tokens(peers: str, output: str) -> None:
+    """Show all tokens, without their secrets.
+
+    \b
+    Example:
+      raftchaos token list
+    """
+    response = call_peer(peers, lambda client: client.tokens())
+    rows = table("id", "name", "role", "ends", "made by", "used by")
+    for token in response.tokens:
+        rows.add_row(token.id, escape(token.name), token.role, _format_expiry(token), escape(token.created_by), "")
+    for join_token in response.join_tokens:
+        kind = "join once" if join_token.single else "join"
+        rows.add_row(
+            join_token.id,
+            "",
+            kind,
+            _format_expiry(join_token),
+            escape(join_token.created_by),
+            escape(join_token.used_by),
+        )
+    show(output, response, rows)
+
+
+@command.command("revoke")
+@click.argument("token", metavar="NAME|ID|TOKEN", shell_complete=complete_token)
+@client_options
+def revoke(token: str, peers: str, output: str) -> None:
+    """Revoke a token at once, on every peer.
+
+    \b
+    Example:
+      raftchaos token revoke ci
+    """
+    revoked = call_peer(peers, lambda client: client.revoke_token(token))
+    show(output, {"revoked": revoked}, f"revoked {escape(revoked)}")
+
+
+def _format_expiry(token: TokenView | JoinTokenView) -> str:
+    return format_utc(token.expires_ms / 1000) + (" (ended)" if token.ended else "")

@@ -1,0 +1,39 @@
+"""`raftchaos validate`: check experiment files without a cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, read_documents
+from raftchaos.cli.options import output_option
+from raftchaos.cli.views.output import escape, show
+
+
+@click.command("validate")
+@FILES_ARGUMENT
+@SET_OPTION
+@output_option
+def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> None:
+    """Check FILES without a cluster: every problem at once, each with its line.
+
+    Steps may use the scenarios of any of the files. `-` reads standard input. It is safe for untrusted files: they
+    cannot read the environment, so `fromEnvironment` takes its default or the value of --set.
+
+    \b
+    Example:
+      raftchaos validate experiment.yaml scenarios.yaml
+    """
+    from raftchaos.model.explore.sequential import describe_exploration_cost
+    from raftchaos.model.loader import resolve
+
+    documents = read_documents(files, settings, environment=False)
+    exploration_costs = [escape(cost) for cost in map(describe_exploration_cost, resolve(documents)) if cost]
+    summaries = [
+        {"file": document.origin.file, "kind": document.kind, "name": document.name, "valid": True}
+        for document in documents
+    ]
+    lines = (escape(f"{summary['file']}: {summary['kind']} {summary['name']}") for summary in summaries)
+    conclusion = "1 document is valid" if len(summaries) == 1 else f"{len(summaries)} documents are valid"
+    show(output, {"documents": summaries}, *lines, *exploration_costs, conclusion)

@@ -1,0 +1,19 @@
+"""`raftchaos version`: print the version, like `raftchaos --version`."""
+
+from __future__ import annotations
+
+import click
+
+from raftchaos._version import VERSION
+from raftchaos.cli.views.output import emit
+
+
+@click.command("version")
+def command() -> None:
+    """Show the version.
+
+    \b
+    Example:
+      raftchaos version
+    """
+    emit(f"raftchaos {VERSION}")

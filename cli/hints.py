@@ -1,0 +1,125 @@
+"""Hints for an experiment that tests nothing, derived from the counters of the peer's proxies.
+
+The usual causes are a service that bypasses its proxies and a dependency that is down.
+
+A proxy fault affects nothing while no client uses the proxy, so the user is warned about unused proxies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from raftchaos.address import describe_address_change
+from raftchaos.cli.views.output import print_note, sanitize
+from raftchaos.errors import RaftchaosError
+from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.statuses import ReasonCategory, Verdict
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.tasks import PreviewAnswer, TaskView
+
+_FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
+"""The time until a proxy's first calls are known on every node.
+
+A service must be healthy for longer than this before the first fault is injected.
+"""
+_POLL_INTERVAL_SECONDS: Final = 0.5
+
+
+async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
+    """Return a warning for each targeted proxy that no client uses, with the address to connect to."""
+    faults = [fault for step in plan.steps for fault in step.faults if fault.type in PROXY_FAULTS]
+    if not faults:
+        return []
+    nodes = [node for node in await client.nodes() if node.name in plan.targets]
+    used_proxies = {name for node in nodes for name in node.called}
+    unused_names: set[str] = set()
+    for fault in faults:
+        proxy_names = fault.common.proxies or [name for node in nodes for name in node.proxies]
+        if used_proxies.isdisjoint(proxy_names):
+            unused_names.update(proxy_names)
+    local_proxies = {proxy.name: proxy for proxy in await client.proxies()} if unused_names else {}
+    warnings = []
+    for name in sorted(unused_names):
+        proxy = local_proxies.get(name)
+        advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
+        if proxy and proxy.own_certificate:
+            advice = ": start your service with `raftchaos exec`"
+        if not (proxy and proxy.stats and proxy.stats.active):  # An idle service keeps its connections open.
+            warnings.append(f"no client has connected to the proxy {name} yet{advice}")
+    return warnings
+
+
+async def warn_about_unused_proxies(client: Client, views: Sequence[TaskView]) -> None:
+    """Warn on stderr about proxies that are still unused after the probes have had time to cause traffic."""
+    with contextlib.suppress(RaftchaosError):
+        deadline = asyncio.get_running_loop().time() + _FIRST_CALL_TIMEOUT_SECONDS
+        while warnings := [line for view in views for line in await unused_proxy_warnings(client, view)]:
+            if asyncio.get_running_loop().time() >= deadline:
+                for line in dict.fromkeys(warnings):
+                    print_note(f"note: {sanitize(line)}")
+                return
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+
+
+_UpstreamErrors = dict[tuple[str, str], int]
+"""The number of failed upstream connections, by proxy name and upstream address."""
+
+
+async def collect_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:
+    """Await `work`, which runs tasks and appends them to `finished`, and return hints for the inconclusive ones."""
+    initial_errors = asyncio.create_task(_fetch_upstream_errors(client))
+    try:
+        await work
+        corrections = [line for view in finished for line in await _corrections(client, view, initial_errors)]
+    finally:
+        initial_errors.cancel()
+    return [sanitize(line) for line in dict.fromkeys(corrections)]
+
+
+async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable[_UpstreamErrors]) -> list[str]:
+    """Return what the user should correct if the task was inconclusive."""
+    category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
+    if category is ReasonCategory.NO_EVIDENCE:
+        with contextlib.suppress(RaftchaosError):
+            if proxy_hints := await unused_proxy_warnings(client, view) or await _bypassed_proxy_hints(client, view):
+                return proxy_hints
+        return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
+    if category is ReasonCategory.NOT_WELL:
+        errors_before = await initial_errors
+        errors_after = await _fetch_upstream_errors(client)
+        unreachable = [proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)]
+        proxy_hints = [
+            f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable
+        ]
+        return proxy_hints or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
+    return []
+
+
+async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
+    """Return a hint for each proxy whose fault affected nothing and which had a client recently but has none now."""
+    ineffective_steps = (
+        step
+        for step in view.steps
+        if not any(effect.get(TOUCHED_COUNTER) for run in step.runs for effect in run.effects)
+    )
+    proxy_names = [name for step in ineffective_steps for fault in step.faults for name in fault.common.proxies]
+    return [
+        f"the fault at the proxy {proxy.name} touched nothing: point your service at "
+        f"{describe_address_change(proxy.listen, proxy.upstream)}, and probe a page that needs it"
+        for proxy in await client.proxies()
+        if proxy.name in proxy_names and not (proxy.stats and proxy.stats.active) and not proxy.own_certificate
+    ]
+
+
+async def _fetch_upstream_errors(client: Client) -> _UpstreamErrors:
+    """Return the upstream errors of each proxy, or nothing if the request fails. The verdict does not need them."""
+    with contextlib.suppress(RaftchaosError):
+        proxies = await client.proxies()
+        return {(proxy.name, proxy.upstream): proxy.stats.upstream_errors if proxy.stats else 0 for proxy in proxies}
+    return {}

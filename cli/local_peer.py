@@ -1,0 +1,237 @@
+"""The local peer that `raftchaos run` starts in the background for a user who has no cluster.
+
+It is started only if no peer runs and the user named none. It outlives the command, because the service is connected to
+its proxies. Its settings may have come with someone else's files and the user may not have reviewed them, so it is
+started only if it serves this machine alone and is not part of a cluster.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import re
+import shlex
+import socket
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from subprocess import TimeoutExpired
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
+from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
+from raftchaos.hints import RunCommand
+from raftchaos.subprocesses import spawn
+
+if TYPE_CHECKING:
+    from raftchaos.config import PeerSettings
+
+_SAFE_PEER_SETTINGS: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
+"""The peer settings that grant no additional access, provided that their addresses are on loopback."""
+_SAFE_PROXY_SETTINGS: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
+"""The proxy settings that grant no additional access, under the same condition."""
+_LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the end of the peer's log.
+_POLL_INTERVAL_SECONDS: Final = 0.02
+
+
+def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "") -> str:
+    """Return the peers that the user named, or else the local peer for `files`, starting it if necessary.
+
+    Args:
+        peers: The value of `--peer`.
+        files: The experiment files, near which the peer's configuration is searched.
+        no_start_reason: The reason why no peer may be started for these files, or empty if one may.
+
+    Raises:
+        RaftchaosError: The running peer does not match the configuration, or no peer can be started.
+    """
+    peers_given = click.get_current_context().get_parameter_source("peers") is not click.core.ParameterSource.DEFAULT
+    if peers_given or _has_cluster_credentials():
+        return peers
+    from raftchaos.config import peer_settings, read_config
+    from raftchaos.files import is_locked
+    from raftchaos.identity.unix_socket import find_peer_pid, find_socket, was_killed
+
+    config = _find_config(files)
+    config_values = read_config(config) if config is not None else {}
+    settings = peer_settings({}, config_values)
+    start_command = f"`raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}`"
+    with _startup_lock():
+        if _is_listening(settings.listen):
+            if config is not None and find_socket(settings.listen) and not is_locked(settings.data_dir / "lock"):
+                raise Conflict(
+                    f"the peer at {settings.listen} does not match {config}: it belongs to another project, "
+                    "or was started with another --name or --data-dir",
+                    hint=f"use it anyway with --peer {settings.listen}, write other ports for listen and "
+                    f"raft-listen into {config}, or stop it: `kill {find_peer_pid(settings.listen) or 'PID'}`",
+                )
+            if config is not None and find_socket(settings.listen):
+                _check_proxies(settings, config)
+            return settings.listen
+        if was_killed(settings.listen):
+            raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {start_command}")
+        if no_start_reason:
+            raise Unreachable(f"no peer is running, and {no_start_reason}", hint=f"start one: {start_command}")
+        if reason := manual_start_reason(settings, config_values):
+            raise Refused(
+                f"no peer is running, and {settings.name} {reason}", hint=f"start it yourself: {start_command}"
+            )
+        _start_peer(settings, config)
+    return settings.listen
+
+
+def _check_proxies(settings: PeerSettings, config: Path) -> None:
+    """Raise `Conflict` if the running peer lacks a proxy that the configuration file defines.
+
+    Two projects may share a name, and therefore a data directory, but the faults of one must not reach the services of
+    the other. The peer may have additional proxies that were added after it started.
+    """
+    from raftchaos.cli.connection import call_peer
+    from raftchaos.identity.unix_socket import find_peer_pid
+
+    running = call_peer(settings.listen, lambda client: client.proxies())
+    actual = {(proxy.name, port, proxy.upstream) for proxy in running for port in (0, parse_address(proxy.listen)[1])}
+    configured = {
+        (name, parse_address(listen, any_port=True)[1], upstream) for name, listen, upstream, *_ in settings.proxies
+    }
+    if not configured <= actual:
+        raise Conflict(
+            f"the peer at {settings.listen} is running with proxies that differ from {config}",
+            hint=RunCommand("stop it before you run this again", f"kill {find_peer_pid(settings.listen) or 'PID'}"),
+        )
+
+
+def _has_cluster_credentials() -> bool:
+    """Return whether a token or a stored login identifies a cluster."""
+    from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
+
+    return bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
+
+
+def _find_config(files: Sequence[Path]) -> Path | None:
+    """Return the `peer.yaml` that `raftchaos init` wrote beside or above the experiments, or else in `chaos`."""
+    first_path = files[0].absolute()
+    folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
+    candidates = (folder / "peer.yaml" for folder in folders)
+    config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
+    current_folder = Path.cwd()
+    return (
+        config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config
+    )
+
+
+@contextlib.contextmanager
+def _startup_lock() -> Iterator[None]:
+    """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
+    from raftchaos.files import open_lock
+    from raftchaos.identity.unix_socket import runtime_directory
+
+    lock = open_lock(runtime_directory() / "starting")
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(lock)
+
+
+def _is_listening(listen: str) -> bool:
+    """Return whether any process accepts connections at this address, even one that is not a peer."""
+    with contextlib.suppress(OSError), socket.create_connection(parse_address(listen), 1):
+        return True
+    return False
+
+
+def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]) -> str:
+    """Return the reason why a peer may only be started manually, or an empty string if there is none.
+
+    Args:
+        settings: The peer's effective settings.
+        config_values: The contents of its configuration file.
+    """
+    from raftchaos.files import is_locked
+    from raftchaos.peer.recovery import inspect_directory
+
+    unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
+    if unsafe_setting is not None:
+        return f"has the setting `{unsafe_setting}`"
+    hosts_by_address = {
+        address: parse_address(address, any_port=True)[0] for address in (settings.listen, settings.raft_listen)
+    }
+    for proxy in config_values.get("proxies") or ():
+        if unsafe_setting := next(
+            (key for key, value in proxy.items() if value and key not in _SAFE_PROXY_SETTINGS), None
+        ):
+            return f"lets others on this machine use `{unsafe_setting}` of its proxy {proxy['name']}"
+        hosts_by_address[proxy["listen"]] = parse_address(proxy["listen"], any_port=True)[0]
+        if proxy.get("cluster"):
+            hosts_by_address[proxy["cluster"]] = parse_port_range(proxy["cluster"])[0]
+    if exposed_address := next((address for address, host in hosts_by_address.items() if not is_loopback(host)), None):
+        return f"listens at {exposed_address}, which other machines may reach"
+    # If it is locked, the peer is running.
+    if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
+        other_members = inspect_directory(settings.data_dir).log_summary.members.keys() - {settings.name}
+        return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else ""
+    return ""
+
+
+def _start_peer(settings: PeerSettings, config: Path | None) -> None:
+    """Start the peer, wait until it is ready, and print how to stop it.
+
+    Raises:
+        HostEnvironmentError: The peer did not start. The message quotes its log.
+    """
+    from raftchaos.subprocesses.local_peer import READY_TIMEOUT, STOP_TIMEOUT, responds_ok
+
+    arguments = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
+    log_path = settings.data_dir / "peer.log"
+    log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with log_path.open("wb") as log:
+        process = spawn.start(
+            spawn.python_command(*arguments),
+            spawn.inherited_environment(),
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+            cwd=Path.cwd(),
+        )
+    try:
+        # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
+        import raftchaos.cli.runner
+        import raftchaos.client  # noqa: F401
+
+        deadline = time.monotonic() + READY_TIMEOUT
+        while not responds_ok(settings.listen, "/readyz"):
+            if process.poll() is not None or time.monotonic() > deadline:
+                raise _startup_error(settings.name, log_path)
+            time.sleep(_POLL_INTERVAL_SECONDS)
+    # This includes Ctrl-C. The user does not know about the peer yet, so it must not remain.
+    except BaseException:
+        process.terminate()
+        with contextlib.suppress(TimeoutExpired):
+            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find its ports in use.
+        raise
+    proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
+    detail = f": {proxy_list}" if proxy_list else ""
+    message = f"started a peer in the background{detail}. It keeps running; to stop it: kill {process.pid}"
+    if proxy_list:
+        message += "\nthe proxies stop with it, so first point your service back at its dependencies"
+    if settings.listen != DEFAULT_API:
+        message += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
+    with contextlib.suppress(OSError):
+        print(message, file=sys.stderr, flush=True)
+
+
+def _startup_error(name: str, log: Path) -> HostEnvironmentError:
+    """Return the error for a peer that did not start, quoting its error line or else the end of its log."""
+    log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
+    if error_line := re.search(r"^error: (.+)\Z", log_tail, re.MULTILINE):
+        reason = error_line[1]
+        hint = ""
+    else:
+        reason = log_tail
+        hint = f"to see its log: `cat {shlex.quote(str(log))}`"
+    return HostEnvironmentError(f"the peer {name} did not start: {reason}", hint=hint)

@@ -1,0 +1,376 @@
+"""Running experiments from the command line: submitting tasks, waiting for them, and writing their reports.
+
+Several experiments run one after another by default, so that the faults of one cannot affect the verdict of the next.
+
+A command that merely watches a task leaves it running when it exits, whereas a command that submitted the task and
+waits for it cancels it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import sys
+import threading
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+from raftchaos.cli.files import check_report, scenarios_of, write_reports
+from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
+from raftchaos.errors import ErrorSpec, RaftchaosError, RevertFailed, Unreachable, UsageError
+from raftchaos.model.explanations import explain_verdict
+from raftchaos.model.state.statuses import InterruptReason
+
+if TYPE_CHECKING:
+    from raftchaos.client import Client
+    from raftchaos.model.api.tasks import TaskView
+
+    TaskSubmission = Coroutine[Any, Any, list[TaskView]]
+    from raftchaos.cli.views.output import TableContent
+    from raftchaos.model.api.report import TaskReport
+    from raftchaos.model.api.tasks import TaskView
+    from raftchaos.model.loader import Document
+
+T = TypeVar("T")
+
+
+class WaitTimeoutError(RaftchaosError):
+    """A task did not end within the time that the command was willing to wait."""
+
+    spec = ErrorSpec("waited-too-long", 504, 4, False, "the task continues; `raftchaos task watch TASK` waits again")
+
+
+_CANCEL_TIMEOUT_SECONDS: Final = 60.0
+"""The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
+_CLEANUP_GRACE_SECONDS: Final = 2.0
+"""The time that cleanup may still take after a second Ctrl-C. TaskSubmission and canceling take less."""
+_SIGNAL_EXIT_BASE: Final = 128
+"""By shell convention, a command that a signal ended exits with this plus the signal's number."""
+
+
+def wait_timeout_error(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitTimeoutError:
+    """Return the error for a task that outlasted `timeout` seconds. `others` are the tasks not yet waited for."""
+    return WaitTimeoutError(
+        f"the task {task} had not ended after {timeout:g} s",
+        hint=_still_running_hint(task, others),
+        details={"task": task, "others": list(others)},
+    )
+
+
+def _still_running_hint(task: str, others: Sequence[str]) -> str:
+    hint = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
+    return f"{hint}; so do {', '.join(others)}, which were not waited for" if others else hint
+
+
+async def watch_task(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
+    """Show a task's progress until it ends, and return it.
+
+    If the wait is interrupted, the task keeps running and the user is informed. `others` are the tasks that would have
+    been waited for next.
+
+    Raises:
+        WaitTimeoutError: The task did not end within `timeout` seconds.
+    """
+    from raftchaos.cli.views.progress import task_display
+
+    try:
+        with task_display() as display:
+            return await client.wait(task, timeout=timeout, on_update=display.update)
+    except TimeoutError:
+        raise wait_timeout_error(task, timeout, others) from None
+    except Unreachable as error:
+        raise Unreachable(
+            error.message, hint=_still_running_hint(task, others), details={**error.details, "task": task}
+        ) from error
+    except asyncio.CancelledError:
+        for task_id in (task, *others):
+            print_note(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
+        raise
+
+
+async def cancel_on_signal(work: Awaitable[T]) -> T:
+    """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
+
+    A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS`. It does not exit immediately, because many users
+    press it twice, and the cluster would then never receive the request to cancel the task.
+    """
+    current_task = asyncio.current_task()
+    loop = asyncio.get_running_loop()
+    received_signals: list[int] = []
+
+    def cancel(*, repeat: bool) -> None:
+        if current_task is not None:
+            current_task.cancel()
+            if repeat:
+                loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
+
+    def on_signal(signal_number: int) -> None:
+        if not received_signals:
+            cancel(repeat=False)
+        elif signal_number == signal.SIGINT:  # The `timeout` program sends SIGTERM twice, so only SIGINT counts.
+            loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
+        received_signals.append(signal_number)
+
+    for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # This is the case under nohup.
+        if not is_ignored and threading.current_thread() is threading.main_thread():
+            loop.add_signal_handler(signal_number, on_signal, signal_number)
+    try:
+        return await work
+    except asyncio.CancelledError:
+        if not received_signals:
+            raise
+        raise SystemExit(_SIGNAL_EXIT_BASE + received_signals[0]) from None
+    finally:
+        current_task = None  # The command is ending, so later signals have nothing to cancel.
+
+
+@contextlib.asynccontextmanager
+async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
+    """Submit tasks, append their IDs to `task_ids`, and yield them as a list.
+
+    If the submission or the block is canceled, the tasks that are still in the list are canceled too. The exception
+    propagates only after their faults have been reverted.
+    """
+    current_task = asyncio.current_task()
+    assert current_task is not None
+    submission_task = asyncio.ensure_future(submission)
+    views: list[TaskView] = []
+    try:
+        views += await asyncio.shield(submission_task)
+        task_ids += [view.id for view in views]
+        yield views
+    except asyncio.CancelledError:
+        current_task.uncancel()
+        if not task_ids:
+            views += await _finish_submission(submission_task)
+            task_ids += [view.id for view in views]
+        if not await cancel_tasks(
+            client, [view.id for view in views], success_suffix=f"; to run it again: {quoted_command()}"
+        ):
+            raise SystemExit(RevertFailed.spec.exit_code) from None
+        raise
+
+
+async def submit_and_wait(
+    client: Client, submission: TaskSubmission, timeout: float | None, task_ids: list[str]
+) -> list[TaskView]:
+    """Submit tasks, show their progress until all have ended, and return them. Their IDs go into `task_ids`.
+
+    The tasks do not outlive the wait. They are canceled if one of them exceeds `timeout` seconds, if this coroutine is
+    canceled, or if the progress can no longer be written. The exception propagates only after their faults have been
+    reverted.
+    """
+    from raftchaos.cli.views.progress import task_display
+
+    finished: list[TaskView] = []
+    try:
+        async with owned_tasks(client, submission, task_ids) as pending:
+            while pending:
+                with task_display() as display:
+                    finished.append(await client.wait(pending[0].id, timeout=timeout, on_update=display.update))
+                del pending[0]
+    except TimeoutError:
+        overdue_id = task_ids[len(finished)]
+        await cancel_tasks(client, task_ids[len(finished) :])
+        raise WaitTimeoutError(
+            f"the task {overdue_id} had not ended after {timeout:g} s, and was cancelled",
+            hint="give it more time with --timeout, or let it continue with --keep-running",
+            details={"task": overdue_id},
+        ) from None
+    except Unreachable as error:
+        if not task_ids:
+            raise
+        raise Unreachable(
+            error.message, hint=_still_running_hint(task_ids[len(finished)], task_ids[len(finished) + 1 :])
+        ) from error
+    except OSError:  # The progress can no longer be written.
+        await cancel_tasks(client, task_ids[len(finished) :])
+        raise
+    return finished
+
+
+async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[TaskView]:
+    """Wait for a submission that is in flight, because it may still start tasks, and return those tasks."""
+    try:
+        return await submission
+    except RaftchaosError:
+        return []
+    except asyncio.CancelledError:
+        print_note(
+            "the peer had not responded yet, and may start the experiment; to see whether it did: `raftchaos task list`"
+        )
+        raise
+
+
+async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
+    """Cancel tasks and wait until they have ended.
+
+    If that fails or is interrupted, print which tasks are still running. `success_suffix` is appended to the message
+    that all faults are reverted.
+
+    Returns:
+        False if a node was lost, so that its faults may still be active.
+    """
+    if not tasks:
+        return True
+    pending = list(tasks)
+    lost_nodes = set[str]()
+    try:
+        print_note(
+            f"cancelling {', '.join(tasks)} and reverting all faults (press Ctrl-C again to exit within "
+            f"{_CLEANUP_GRACE_SECONDS:g} s)"
+        )
+        for task in tasks:
+            await client.cancel(task, reason="the command that started it has ended")
+        for task in tasks:
+            view = await client.wait(task, timeout=_CANCEL_TIMEOUT_SECONDS)
+            pending.remove(task)
+            lost_nodes |= {
+                node
+                for node, node_outcome in (view.nodes or {}).items()
+                if node_outcome.reason == InterruptReason.NODE_FAILED
+            }
+        if lost_nodes:
+            print_note(
+                f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until its peer starts again, or"
+            )
+            print_note("`raftchaos fault revert --all` there reverts them; all others are reverted")
+        else:
+            print_note(f"all faults are reverted{success_suffix}")
+    except (RaftchaosError, TimeoutError) as error:
+        print_note(f"error: {error}")
+    finally:
+        if pending:
+            print_note(f"{pending[0]} had not ended yet; {_still_running_hint(pending[0], pending[1:])}")
+    return not lost_nodes
+
+
+_JUNIT_SUFFIX: Final = ".xml"
+"""The suffix of the only report format that can hold several experiments."""
+
+
+class WaitOptions(NamedTuple):
+    """The options of `raftchaos run` that control how it waits for its tasks."""
+
+    timeout: float | None
+    """The time limit in seconds for each task, or for all of them if they run together."""
+    keep_running: bool
+    together: bool
+    reports: tuple[Path, ...]
+
+
+def check_reports(files: Sequence[Path], experiment_count: int) -> None:
+    """Raise `UsageError` if the reports of this many experiments cannot be written to these files."""
+    for file in files:
+        check_report(file)
+        if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX:
+            raise UsageError(
+                f"found {experiment_count} experiments for the report {file}, which can hold only one",
+                hint="JUnit (.xml) can hold all; `raftchaos report NAME --output FILE` writes others later",
+            )
+
+
+async def run_experiments(
+    client: Client,
+    experiments: Sequence[Document],
+    documents: Sequence[Document],
+    options: WaitOptions,
+    finished: list[TaskView],
+) -> None:
+    """Run the experiments, sequentially unless `options.together` is set, and append their tasks to `finished`.
+
+    The reports are written even if the wait is interrupted, so that CI can show partial results.
+    """
+    reports: list[TaskReport] = []
+    complete = False
+    try:
+        groups = [experiments] if options.together else [[experiment] for experiment in experiments]
+        for group in groups:
+            await _run_group(client, group, documents, options, finished, reports)
+        complete = True
+    finally:
+        if reports:
+            for file in options.reports:
+                try:
+                    write_reports(reports, file)
+                except RaftchaosError as error:
+                    if complete:  # Otherwise this error would hide the one that interrupted the wait.
+                        raise
+                    print(f"there is no report: {error}", file=sys.stderr, flush=True)
+
+
+async def _run_group(
+    client: Client,
+    group: Sequence[Document],
+    documents: Sequence[Document],
+    options: WaitOptions,
+    finished: list[TaskView],
+    reports: list[TaskReport],
+) -> None:
+    """Submit a group of experiments together, wait for each, and append the results to `finished` and `reports`."""
+    from raftchaos.cli.hints import warn_about_unused_proxies
+
+    pass  # SELFIMPORT
+
+    warning_tasks: list[asyncio.Task[None]] = []
+
+    async def submit_group() -> list[TaskView]:
+        views = await submit_experiments(client, group, documents, cancel_on_error=not options.keep_running)
+        warning_tasks.append(asyncio.create_task(warn_about_unused_proxies(client, views)))
+        return views
+
+    submission = submit_group()
+    task_ids: list[str] = []
+    complete = False
+    try:
+        if options.keep_running:
+            task_ids = [view.id for view in await submission]
+            for index, task_id in enumerate(task_ids):
+                finished.append(await watch_task(client, task_id, options.timeout, task_ids[index + 1 :]))
+        else:
+            finished += await submit_and_wait(client, submission, options.timeout, task_ids)
+        complete = True
+    finally:
+        for warning_task in warning_tasks:
+            warning_task.cancel()
+        if options.reports:
+            for task_id in task_ids:
+                try:
+                    reports.append(await client.report(task_id))
+                except RaftchaosError as error:
+                    if complete:
+                        raise
+                    print(f"there is no report: {error}", file=sys.stderr, flush=True)
+
+
+async def submit_experiments(
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document], *, cancel_on_error: bool
+) -> list[TaskView]:
+    """Submit the experiments. If one is refused, the earlier ones keep running unless `cancel_on_error` is set."""
+    views: list[TaskView] = []
+    for orchestration in experiments:
+        try:
+            views.append(
+                await client.submit(orchestration.source_data, scenarios=scenarios_of(orchestration, documents))
+            )
+        except RaftchaosError as error:
+            submitted_ids = [view.id for view in views]
+            if submitted_ids and cancel_on_error:
+                pass  # SELFIMPORT
+
+                await cancel_tasks(client, submitted_ids)
+            elif submitted_ids:
+                error.message += f" (submitted before it: {', '.join(submitted_ids)})"
+            raise
+    return views
+
+
+def verdicts_table(views: Sequence[TaskView]) -> TableContent:
+    """Return a table with the verdict of each experiment."""
+    rows = table("experiment", "verdict", "why", no_wrap=["experiment", "verdict"])
+    for view in views:
+        rows.add_row(escape(view.name), colorize(view.verdict or view.status), escape(explain_verdict(view)))
+    return rows

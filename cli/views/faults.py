@@ -1,0 +1,66 @@
+"""The catalog of faults, as `raftchaos fault types` prints it."""
+
+from __future__ import annotations
+
+from raftchaos.cli.views.output import escape, format_value, show, table
+from raftchaos.faults.runtime import capabilities
+from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.model.catalog_text import fault_type_to_dict, sort_by_symptom
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.records.record import to_plain
+
+
+def list_types(output: str) -> None:
+    """Print all fault types and built-in scenarios."""
+    unsupported_reasons = {name: capabilities.unsupported_reason(fault.needs) for name, fault in FAULTS.items()}
+    faults = table("users see", "fault", "kind", "here", "what it does")
+    previous_symptom = ""
+    for fault in sort_by_symptom(FAULTS.values()):
+        symptom = fault.symptom if fault.symptom != previous_symptom else ""
+        previous_symptom = fault.symptom
+        faults.add_row(
+            symptom, fault.type, fault.kind, "no" if unsupported_reasons[fault.type] else "yes", escape(fault.summary)
+        )
+    scenarios = table("scenario", "faults", "summary")
+    for name, scenario_faults in BUILT_IN_SCENARIOS.items():
+        scenarios.add_row(
+            name,
+            ", ".join(scenario_fault.type for scenario_fault in scenario_faults),
+            escape(SCENARIO_SUMMARIES.get(name)),
+        )
+    data = {
+        "faults": [
+            {**fault_type_to_dict(fault), "whyNot": unsupported_reasons[fault.type] or ""} for fault in FAULTS.values()
+        ],
+        "scenarios": [
+            {
+                "name": name,
+                "summary": SCENARIO_SUMMARIES.get(name),
+                "faults": [to_plain(scenario_fault) for scenario_fault in scenario_faults],
+            }
+            for name, scenario_faults in BUILT_IN_SCENARIOS.items()
+        ],
+    }
+    hint = "`raftchaos fault types NAME` shows the parameters of a fault type, and what this machine lacks for it"
+    show(output, data, faults, scenarios, hint)
+
+
+def show_type(name: str, output: str) -> None:
+    """Print one fault type with its parameters and requirements."""
+    fault = FAULTS[name]
+    data = {**fault_type_to_dict(fault), "whyNot": capabilities.unsupported_reason(fault.needs) or ""}
+    rows = table("parameter", "default", "meaning")
+    for parameter in data["parameters"]:
+        default = "required" if parameter["required"] else format_value(parameter["default"])
+        rows.add_row(parameter["name"], escape(default), escape(parameter["description"]))
+    lines = [f"[bold]{name}[/] ({data['kind']}): {escape(data['summary'])}"]
+    for need in fault.needs:
+        requirement = capabilities.REQUIREMENTS[need]
+        missing = capabilities.check_requirement(need)
+        availability = f"[red]{escape(missing)}[/] ({escape(requirement.remedy)})" if missing else "here"
+        lines.append(f"needs {escape(requirement.meaning)}: {availability}")
+    if fault.protocol:
+        lines.append(f"works on {escape(fault.protocol)} streams")
+    if fault.kind == "continuous":
+        lines.append(f"is reverted within {fault.revert_seconds:g} s")
+    show(output, data, "\n".join(lines), rows)

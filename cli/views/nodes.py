@@ -1,0 +1,35 @@
+"""The table of nodes that `raftchaos status` and `raftchaos node list` print."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from raftchaos.cli.views.output import colorize, escape, table
+
+if TYPE_CHECKING:
+    from raftchaos.cli.views.output import TableContent
+    from raftchaos.model.api.cluster import NodeView
+
+
+def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
+    """Return a table with one row for each node."""
+    rows = table(
+        "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], no_wrap=["node", "API"]
+    )
+    for node in nodes:
+        role = "leader" if node.leader else node.role or "-"
+        entries = "entry" if node.behind == 1 else "entries"
+        behind = f" ({node.behind} log {entries} behind)" if node.behind else ""
+        status = colorize(node.status) + (f", {colorize('drained')}" if node.drained else "")
+        labels = ", ".join(f"{key}={value}" for key, value in sorted(node.labels.items()))
+        rows.add_row(
+            escape(node.name),
+            status + (f" ({escape('; '.join(node.reasons))})" if node.reasons else ""),
+            colorize(role) + behind,
+            escape(node.api_address),
+            escape(labels),
+            escape(", ".join(node.proxies)),
+            str(len(node.live_runs)),
+        )
+    return rows

@@ -1,0 +1,418 @@
+"""The output of commands: tables and lines for people, JSON and YAML for programs.
+
+Text from documents and peers is untrusted. Its control characters are escaped before it reaches the terminal, and
+`escape` also keeps it from being read as markup. Commands that a message suggests get the user's `--peer` option.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import itertools
+import json
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, TextIO
+
+import click
+
+from raftchaos.cli.views.markup import escape_markup, render_markup
+from raftchaos.errors import ErrorSpec, RaftchaosError
+
+if TYPE_CHECKING:
+    import rich.table
+    from rich.console import Console, RenderableType
+
+STATUS_STYLES = {
+    "ok": "green",
+    "limited": "yellow",
+    "active": "green",
+    "succeeded": "green",
+    "done": "green",
+    "completed": "green",
+    "passed": "green",
+    "leader": "bold",
+    "running": "cyan",
+    "recovering": "cyan",
+    "observed": "cyan",
+    "granted": "cyan",
+    "reverting": "yellow",
+    "degraded": "yellow",
+    "interrupted": "yellow",
+    "inconclusive": "yellow",
+    "paused": "yellow",
+    "awaitingApproval": "yellow",
+    "drained": "yellow",
+    "cancelled": "yellow",
+    "halted": "red",
+    "bad": "red",
+    "failed": "red",
+    "aborted": "red",
+    "revertFailed": "bold red",
+}
+
+_YAML_NUMBER_PATTERN = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
+_CONTROL_ESCAPES = {
+    code_point: f"\\u{code_point:04x}"  # JSON uses the same notation.
+    for first, last in ((0, 8), (0x0B, 0x1F), (0x7F, 0x9F), (0x200E, 0x200F), (0x202A, 0x202E), (0x2066, 0x2069))
+    for code_point in range(first, last + 1)
+}
+"""Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
+UNLIMITED_WIDTH = 1_000_000
+"""The width of a pipe or file, in which nothing should be wrapped or truncated."""
+PEERS_META_KEY = "raftchaos.asked"
+"""The key in click's `Context.meta` for the value of `--peer`. It is set only if that differs from the default."""
+
+
+class OutputClosedError(Exception):
+    """The reader of stdout has closed its end of the pipe."""
+
+
+class OutputFailedError(RaftchaosError):
+    """Writing to stdout failed, because the disk is full or stdout was closed at startup."""
+
+    spec = ErrorSpec("output-failed", 500, 5, False, "send the output elsewhere; the command itself was carried out")
+
+
+class TableContent:
+    """The headers and cells of a table, as markup.
+
+    Commands build this instead of a rich table, so that rich is imported only when a table is really printed, and not
+    for `-o json` or an empty list.
+    """
+
+    def __init__(self, columns: Sequence[str], right: Sequence[str], no_wrap: Sequence[str]) -> None:
+        self.columns = columns
+        self.right = right
+        self.no_wrap = no_wrap
+        self.title: str | None = None
+        self.show_header = True
+        self._rows: list[tuple[str, ...]] = []
+
+    @property
+    def row_count(self) -> int:
+        """The number of rows, without the header."""
+        return len(self._rows)
+
+    def add_row(self, *cells: str) -> None:
+        """Append a row with one cell for each column."""
+        self._rows.append(cells)
+
+    def __rich__(self) -> rich.table.Table:
+        from rich import box
+        from rich.table import Table
+
+        rich_table = Table(
+            title=self.title,
+            title_justify="left",
+            box=box.SIMPLE_HEAD,
+            pad_edge=False,
+            header_style="bold",
+            show_header=self.show_header,
+        )
+        for name in self.columns:
+            rich_table.add_column(
+                name,
+                justify="right" if name in self.right else "left",
+                overflow="fold",
+                no_wrap=name in self.right or name in self.no_wrap,
+            )
+        for row in self._rows:
+            rich_table.add_row(*row)
+        return rich_table
+
+
+def table(*columns: str, right: Sequence[str] = (), no_wrap: Sequence[str] = ()) -> TableContent:
+    """Return an empty table.
+
+    Args:
+        columns: The headers.
+        right: The columns that hold numbers. They are aligned right and never wrapped.
+        no_wrap: Other columns that must not be wrapped in a narrow terminal.
+    """
+    return TableContent(columns, right, no_wrap)
+
+
+class SanitizedStream:
+    """A wrapper for a text stream that escapes control characters, so that text cannot control the terminal."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.stream = stream
+
+    def write(self, text: str) -> int:
+        """Write `text` with its control characters escaped."""
+        return self.stream.write(sanitize(text))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.stream, name)
+
+
+def raw_stream(stream: TextIO) -> TextIO:
+    """Return the stream beneath a `SanitizedStream`, for styled output. Untrusted text must be escaped first."""
+    return stream.stream if isinstance(stream, SanitizedStream) else stream
+
+
+def can_redraw(stream: TextIO | None) -> bool:
+    """Return whether the stream is a terminal that can redraw. Emacs's shell and CI consoles cannot."""
+    return stream is not None and stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
+
+
+def emit(text: str, *, styled: bool = False) -> None:
+    """Write `text` to stdout, ending with a newline. With `styled`, its ANSI sequences are not escaped."""
+    with checked_stdout() as stream:
+        target = raw_stream(stream) if styled else stream
+        target.write(text if text.endswith("\n") else text + "\n")
+
+
+@contextlib.contextmanager
+def checked_stdout() -> Iterator[TextIO]:
+    """Yield stdout, and flush it at the end of the block.
+
+    Raises:
+        OutputClosed: The reader has closed the pipe.
+        OutputFailed: Writing failed for another reason.
+    """
+    if sys.stdout is None:
+        raise OutputFailedError("stdout is closed, so the output cannot be shown")
+    try:
+        yield sys.stdout
+        sys.stdout.flush()
+    except BrokenPipeError:
+        raise OutputClosedError from None
+    except OSError as error:
+        raise OutputFailedError(f"the output could not be written to stdout: {error.strerror}") from error
+
+
+def to_builtins(data: Any) -> Any:
+    """Convert API objects, also nested ones, into dicts and lists with the API's field names."""
+    import msgspec
+
+    return msgspec.to_builtins(data, str_keys=True, enc_hook=str)
+
+
+def as_yaml(documents: Sequence[Any]) -> str:
+    """Serialize documents as YAML that `raftchaos run` accepts."""
+    import yaml
+
+    class Dumper(yaml.SafeDumper):
+        """A dumper that quotes strings such as 12e5, which are numbers in YAML 1.2 but not to PyYAML."""
+
+    Dumper.add_representer(
+        str,
+        lambda dumper, text: dumper.represent_scalar(
+            "tag:yaml.org,2002:str", text, style="'" if re.fullmatch(_YAML_NUMBER_PATTERN, text) else None
+        ),
+    )
+    return str(yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100))
+
+
+def show(output: str, data: Any, *parts: RenderableType) -> None:
+    """Print a command's result: `data` if `output` is `json` or `yaml`, and otherwise the lines and tables `parts`."""
+    if output == "json":
+        emit(json.dumps(to_builtins(data), indent=2, ensure_ascii=False))
+    elif output == "yaml":
+        import yaml
+
+        emit(yaml.safe_dump(to_builtins(data), sort_keys=False, allow_unicode=True))
+    else:
+        render(*parts)
+
+
+def print_note(text: str) -> None:
+    """Print a message that is not part of the result on stderr, ignoring write errors."""
+    with contextlib.suppress(OSError):
+        print(add_peer_option(text), file=sys.stderr, flush=True)
+
+
+def typed_arguments() -> tuple[str, ...]:
+    """Return the words that the user typed after `raftchaos`."""
+    context = click.get_current_context(silent=True)
+    return tuple((context and context.obj) or ())
+
+
+def typed_command() -> str:
+    """Return the command line that the user typed, quoted for a shell."""
+    import shlex
+
+    return sanitize(shlex.join(["raftchaos", *typed_arguments()]))
+
+
+def quoted_command() -> str:
+    """Return `typed_command` in backticks, for use in a sentence."""
+    return f"`{typed_command()}`"
+
+
+def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, click.Command]:
+    """Return the path, such as `raftchaos task show`, and the command that `arguments` select below `root`."""
+    path = ["raftchaos"]
+    context = click.Context(root)
+    command = root
+    for argument in arguments:
+        subcommand = command.get_command(context, argument) if isinstance(command, click.Group) else None
+        if subcommand is None:
+            break
+        path.append(argument)
+        command = subcommand
+    return " ".join(path), command
+
+
+def command_with_peer(root: click.Command, command_line: str, peers: str) -> str:
+    """Add `--peer` to a raftchaos command line if its command has that option and it is not given yet."""
+    invocation, arrow, file = command_line.partition(" > ")
+    arguments = invocation.split()
+    options = {argument.partition("=")[0] for argument in arguments}
+    if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
+        return command_line
+    _, command = find_command(root, arguments[1:])
+    if not any(parameter.name == "peers" for parameter in command.params):
+        return command_line
+    return f"{invocation} --peer {peers}{arrow}{file}"
+
+
+def text_with_peer(root: click.Command, text: str, peers: str) -> str:
+    """Apply `command_with_peer` to each raftchaos command that `text` quotes in backticks."""
+    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(root, match[0], peers), text)
+
+
+def add_peer_option(text: str, escape_peers: Callable[[str], str] = str) -> str:
+    """Add the current command's `--peer` option to the commands that `text` quotes in backticks.
+
+    Args:
+        text: A message that may suggest commands.
+        escape_peers: Escapes the option's value for the syntax of `text`, such as markup.
+    """
+    if "`raftchaos " not in text:
+        return text
+    context = click.get_current_context(silent=True)
+    if context is None or PEERS_META_KEY not in context.meta:
+        return text
+    return text_with_peer(context.find_root().command, text, escape_peers(context.meta[PEERS_META_KEY]))
+
+
+def render(*parts: RenderableType) -> None:
+    """Print tables and lines: in color on a terminal, and otherwise as plain text that is neither wrapped nor cut."""
+    parts = tuple("none" if isinstance(part, TableContent) and not part.row_count else part for part in parts)
+    parts = tuple(add_peer_option(part, escape) if isinstance(part, str) else part for part in parts)
+    if all(isinstance(part, str) for part in parts):
+        color = can_redraw(sys.stdout) and "NO_COLOR" not in os.environ
+        text = "\n".join(render_markup(sanitize(str(part)), color=color) for part in parts)
+    else:
+        text = _render_with_rich(parts)
+    lines = [line.rstrip() for line in text.strip("\n").splitlines()]
+    # Every table has a blank line above and below it, so consecutive blank lines are collapsed into one.
+    kept_lines = lines[:1] + [line for previous, line in itertools.pairwise(lines) if previous or line]
+    emit("\n".join(kept_lines), styled=True)
+
+
+def _render_with_rich(parts: Sequence[RenderableType]) -> str:
+    """Return the text that rich draws for stdout."""
+    from rich.console import Console
+
+    is_terminal = sys.stdout is not None and sys.stdout.isatty()
+    buffer = io.StringIO()
+    console = Console(
+        file=buffer,
+        force_terminal=is_terminal,
+        highlight=False,
+        emoji=False,
+        soft_wrap=not is_terminal,
+        width=output_width(),
+        height=25,  # Without a height, rich ignores the width on a dumb terminal.
+    )
+    for part in parts:
+        if isinstance(part, TableContent) and console.width < UNLIMITED_WIDTH:
+            part = fit_to_terminal(part.__rich__(), console)
+        console.print(part)
+    return buffer.getvalue()
+
+
+def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Table:
+    """Size the columns so that no word is broken, because users copy values such as addresses.
+
+    If the terminal is too narrow for that, return a two-column table with one line for each value instead.
+    """
+    from rich.measure import Measurement
+
+    for column in rows.columns:
+        cells = (Measurement.get(console, console.options, cell) for cell in (column.header, *column.cells))
+        column.min_width = max(cell.maximum if column.no_wrap else cell.minimum for cell in cells)
+    if Measurement.get(console, console.options.update(max_width=10_000), rows).minimum < console.width:
+        # The comparison is strict because rich draws the table one column wider than it measures.
+        return rows
+    vertical_table = table("", "").__rich__()
+    vertical_table.title = rows.title
+    vertical_table.show_header = False
+    for values in zip(*(column.cells for column in rows.columns), strict=True):
+        for column, value in zip(rows.columns, values, strict=True):
+            vertical_table.add_row(column.header, value, end_section=column is rows.columns[-1])
+    return vertical_table
+
+
+def output_width() -> int:
+    """Return the width of stdout in columns."""
+    if sys.stdout is None or not sys.stdout.isatty():
+        return UNLIMITED_WIDTH
+    import shutil
+
+    return shutil.get_terminal_size().columns
+
+
+def colorize(value: Any) -> str:
+    """Return the markup for a status word in its color."""
+    text = "-" if value in (None, "") else str(value)
+    style = STATUS_STYLES.get(text)
+    return f"[{style}]{escape(text)}[/]" if style else escape(text)
+
+
+def sanitize(text: str) -> str:
+    """Escape the control characters in untrusted text, so that it cannot control the terminal."""
+    return text.translate(_CONTROL_ESCAPES)
+
+
+def escape(value: Any) -> str:
+    """Return markup that displays an untrusted value literally, or `-` if the value is empty."""
+    return "-" if value is None or value == "" else escape_markup(sanitize(str(value)))
+
+
+def split_camel_case(name: str) -> str:
+    """Convert a camelCase field name into words: `liveRuns` becomes `live runs`."""
+    return "".join(f" {letter.lower()}" if letter.isupper() else letter for letter in name)
+
+
+def format_value(value: Any) -> str:
+    """Format a document's value for people, without needless decimals and without brackets."""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, float):
+        return f"{value:.15g}"
+    if isinstance(value, list | tuple):
+        return ", ".join(format_value(element) for element in value)
+    if isinstance(value, dict):
+        return ", ".join(f"{key}={format_value(element)}" for key, element in sorted(value.items()))
+    return "" if value is None else str(value)
+
+
+def format_utc(seconds: float) -> str:
+    """Format seconds since the epoch as a date and time in UTC."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%SZ")
+
+
+def format_local(wall_ms: float) -> str:
+    """Format milliseconds since the epoch as a date and time in the local time zone."""
+    return datetime.fromtimestamp(wall_ms / 1000).astimezone().strftime("%Y-%m-%d %H:%M %Z")
+
+
+def format_age(wall_ms: int | float | None, now_ms: float) -> str:
+    """Format the time since `wall_ms` approximately, such as `12 s` or `3 min`, or as `-` if it is unset."""
+    return format_duration(max(0.0, (now_ms - wall_ms) / 1000)) if wall_ms else "-"
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration in the largest unit of which it has at least two: seconds, minutes, hours or days."""
+    for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
+        if seconds < limit:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds / 86_400:.0f} d"

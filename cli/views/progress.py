@@ -1,0 +1,214 @@
+"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Protocol
+
+from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
+from raftchaos.cli.views.task import current_activity, is_uneventful_exploration, runs_of
+from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from raftchaos.model.api.tasks import RunView, StepView, TaskView
+
+BAR_WIDTH = 24
+RESERVED_LINES = 5
+"""Screen lines that runs cannot use: the task, what it waits for, the hidden runs, the command, and a spare."""
+MIN_RUN_LINES = 5
+SEARCH_INTERVAL_SECONDS = 15
+"""The time between two lines about the progress of an exploration."""
+
+
+class Display(Protocol):
+    """A progress display, which receives the whole task after every change."""
+
+    def update(self, view: TaskView) -> None:
+        """Show what has changed since the last call."""
+
+
+@contextmanager
+def task_display() -> Iterator[Display]:
+    """Yield progress bars if stderr is a terminal that can redraw, and a line display otherwise."""
+    if not can_redraw(sys.stderr):
+        yield LineDisplay()
+        return
+    from rich.console import Console
+    from rich.live import Live
+
+    console = Console(file=raw_stream(sys.stderr))
+    bars = BarDisplay(lambda line: console.print(escape(line), highlight=False))
+    with Live(console=console, get_renderable=bars.render, refresh_per_second=8, transient=True):
+        yield bars
+
+
+def to_stderr(line: str) -> None:
+    """Write a line to stderr."""
+    print(line, file=sys.stderr, flush=True)
+
+
+class ExplorationProgress:
+    """The progress of an exploration. Each weak spot is announced once, when it is found."""
+
+    def __init__(self, print_line: Callable[[str], None]) -> None:
+        self._print_line = print_line
+        self._announced_counts: dict[str, int] = {}
+
+    def update(self, view: TaskView) -> tuple[float, str] | None:
+        """Announce new weak spots, and return the progress as a fraction and as a line of text.
+
+        Returns None unless the task is a running exploration.
+        """
+        if (
+            view.exploration is None
+            or view.findings is None
+            or view.status in FINAL_TASK_STATUSES
+            or not view.started_ms
+        ):
+            return None
+        from raftchaos.report.weak_spots import describe_weak_spots, format_weak_spot, search_progress
+
+        for spot in describe_weak_spots(view.exploration, view.findings)[self._announced_counts.get(view.id, 0) :]:
+            self._announced_counts[view.id] = spot.number
+            self._print_line(format_weak_spot(spot))
+        return search_progress(view.exploration, view.findings)
+
+
+class LineDisplay:
+    """A display that prints a line whenever the status of the task or of a started run changes."""
+
+    def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
+        self._print_line = print_line
+        self._printed_statuses: dict[str, str] = {}
+        self._search = ExplorationProgress(print_line)
+
+    def update(self, view: TaskView) -> None:
+        """Print a line for each status that has changed."""
+        has_ended = view.status in FINAL_TASK_STATUSES
+        if not has_ended:
+            activity = current_activity(view)
+            detail = f" ({activity})" if activity else ""
+            self._print_if_changed("task", view.status, f"task {view.id}: {view.status}{detail}")
+        if not is_uneventful_exploration(view):
+            for step, run in runs_of(view):
+                if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
+                    continue
+                reason = f" ({explain_run_reason(run.reason)})" if run.reason else ""
+                step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
+                self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
+        if (search_progress := self._search.update(view)) and view.findings:
+            _, line = search_progress
+            # The first requests count as a change, or the last line would still say that the search waits for them.
+            self._print_if_changed(
+                "search", f"{view.findings.seconds // SEARCH_INTERVAL_SECONDS} {view.findings.requests > 0}", line
+            )
+        if has_ended:  # The runs ended before the task, so they are printed first.
+            self._print_if_changed("task", view.status, f"task {view.id}: {view.status}")
+
+    def _print_if_changed(self, key: str, status: str, line: str) -> None:
+        if self._printed_statuses.get(key) != status:
+            self._printed_statuses[key] = status
+            self._print_line(line)
+
+
+class BarDisplay:
+    """A display with a progress bar for each run. Between updates the bars advance by the local clock."""
+
+    def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
+        """Create the display. `print_line` prints the lines that remain above the bars."""
+        self._search = ExplorationProgress(print_line)
+        self._search_progress: tuple[float, str] | None = None
+        self._view: TaskView | None = None
+        self._peer_clock_offset_ms = 0.0
+
+    def update(self, view: TaskView) -> None:
+        """Store the task for the next refresh."""
+        if view.now_ms:
+            self._peer_clock_offset_ms = view.now_ms - time.time() * 1000
+        self._search_progress = self._search.update(view)
+        self._view = view
+
+    def render(self) -> RenderableType:
+        """Return the current contents of the display."""
+        import shutil
+
+        from rich.console import Group
+        from rich.table import Table
+
+        view = self._view
+        grid = Table.grid(padding=(0, 1))
+        if view is None:
+            grid.add_row("waiting for the cluster")
+            return grid
+        if (
+            search_progress := self._search_progress
+        ):  # An exploration's runs last until the deadline, so they show no progress.
+            fraction, line = search_progress
+            grid.add_row(f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(fraction))
+            return Group(grid, escape(current_activity(view) or line))
+        now_ms = time.time() * 1000 + self._peer_clock_offset_ms
+        grid.add_row(
+            f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(task_progress(view, now_ms)), ""
+        )
+        visible, hidden_count = select_visible_runs(
+            list(runs_of(view)), shutil.get_terminal_size().lines - RESERVED_LINES
+        )
+        if hidden_count:
+            grid.add_row(f"  … {hidden_count} more runs", "", "", "")
+        for step, run in visible:
+            name = f"  {step.index + 1} {escape(step.name)}"
+            grid.add_row(name, escape(run.node), progress_bar(run_progress(run, now_ms)), colorize(run.status))
+        activity = current_activity(view)
+        return Group(grid, *([escape(activity)] if activity else []))
+
+
+def task_progress(view: TaskView, now_ms: float) -> float:
+    """Return a task's progress from 0 to 1: the peer's last report plus what its runs have advanced since."""
+    progress = view.progress
+    reported_ms = view.now_ms or now_ms
+    total_seconds = sum(step.duration_seconds + step.delay_before_seconds for step in view.steps)
+    if not total_seconds:
+        return progress
+    runs_on_all_targets = view.mode in ("parallel", "sequential")
+    for step, run in runs_of(view):
+        node_count = len(view.targets) if runs_on_all_targets else len({step_run.node for step_run in step.runs})
+        advance = run_progress(run, now_ms) - run_progress(run, reported_ms)
+        progress += advance * step.duration_seconds / total_seconds / max(node_count, 1)
+    return min(progress, 1.0)
+
+
+def select_visible_runs(runs: list[tuple[StepView, RunView]], lines: int) -> tuple[list[tuple[StepView, RunView]], int]:
+    """Return the runs that fit on `lines` lines, in their original order, and the number of hidden runs.
+
+    Unfinished runs have priority, followed by the last of the finished runs.
+    """
+    capacity = max(lines, MIN_RUN_LINES)
+    if len(runs) <= capacity:
+        return runs, 0
+    unfinished = [index for index, (_, run) in enumerate(runs) if not run.ended_ms]
+    finished = [index for index, (_, run) in enumerate(runs) if run.ended_ms]
+    visible = sorted([*unfinished, *reversed(finished)][:capacity])
+    return [runs[index] for index in visible], len(runs) - capacity
+
+
+def run_progress(run: RunView, now_ms: float) -> float:
+    """Return a run's progress from 0 to 1."""
+    if run.ended_ms:
+        return 1.0
+    if not run.active_ms or run.duration_seconds <= 0:
+        return 0.0
+    fraction: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds
+    return min(1.0, max(0.0, fraction))
+
+
+def progress_bar(fraction: float) -> str:
+    """Return the markup of a progress bar that is filled to `fraction`."""
+    filled_width = round(BAR_WIDTH * min(1.0, max(0.0, fraction)))
+    return f"[cyan]{'━' * filled_width}[/][dim]{'─' * (BAR_WIDTH - filled_width)}[/] {fraction * 100:3.0f} %"

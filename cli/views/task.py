@@ -1,0 +1,274 @@
+"""The formatting of tasks: their steps, runs, probe results and verdicts.
+
+A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from raftchaos.cli.views.output import colorize, escape, format_age, table
+from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, typical_causes
+from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.statuses import (
+    FINAL_TASK_STATUSES,
+    SEARCH_ENDED,
+    InterruptReason,
+    TaskStatus,
+    Verdict,
+    exit_code,
+)
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from raftchaos.cli.views.output import TableContent
+    from raftchaos.model.api.tasks import (
+        PlannedStep,
+        PreviewAnswer,
+        ProbeOutcome,
+        RunView,
+        StepDefinition,
+        StepView,
+        TaskRow,
+        TaskView,
+    )
+
+LATE_REPORT_SECONDS = 5.0
+"""If a run's end is reported this long after it was due, its node is assumed to have been cut off."""
+UNOBSERVED_END_REASONS = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
+"""The reasons for which the real end of a run is unknown."""
+NO_VERDICT_HINT = "add `steadyState` to the experiment to get a verdict"
+_ASSERTION_VERDICTS = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
+_WAITING_DESCRIPTIONS = {
+    TaskStatus.PENDING: "checking that the service is healthy, and waiting to start",
+    TaskStatus.RECOVERING: "its faults are reverted; waiting for the service to recover",
+}
+_PHASE_LABELS = {"before": "before the faults", "faults": "during the faults", "after": "afterwards"}
+
+
+def task_exit_code(view: TaskView) -> int:
+    """Return the exit code of a command that waited for this task."""
+    return exit_code(view.status, view.verdict)
+
+
+def current_activity(view: TaskRow) -> str:
+    """Describe what an unfinished task is waiting for, and why it is ending if it is."""
+    return "; ".join(filter(None, (explain_task(view), _WAITING_DESCRIPTIONS.get(view.status))))
+
+
+def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
+    """Return a table with one row for each task."""
+    rows = table(
+        "task",
+        "mode",
+        "status",
+        "verdict",
+        "step",
+        "targets",
+        "submitted",
+        right=["step"],
+        no_wrap=["task", "status", "submitted"],
+    )
+    now_ms = time.time() * 1000
+    for task in tasks:
+        rows.add_row(
+            escape(task.id),
+            escape(task.mode),
+            colorize(task.status),
+            colorize(task.verdict),
+            f"{task.current_step}/{task.step_count}" if task.step_count else "-",
+            escape(", ".join(task.targets)),
+            f"{format_age(task.submitted_ms, now_ms)} ago",
+        )
+    return rows
+
+
+def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]:
+    """Return the parts that describe a task: a heading, its runs, the probes' results, and the verdict.
+
+    With `verbose`, the table of runs includes all counters of each fault.
+    """
+    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(view.status)}"
+    if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
+        heading += f" ({escape(activity)})"
+    numeric_columns = ["iteration", "attempt", "seconds", "touched"]
+    has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
+    has_retries = any(run.attempt > 1 for _, run in runs_of(view))
+    has_reasons = any(run.reason for _, run in runs_of(view))
+    columns = [
+        *(["iteration"] if has_iterations else []),
+        "step",
+        "fault",
+        "node",
+        *(["attempt"] if has_retries else []),
+        "status",
+        "seconds",
+        "touched",
+        *(["effect"] if verbose else []),
+        *(["reason"] if has_reasons else []),
+    ]
+    rows = table(*columns, right=numeric_columns, no_wrap=["node", "status"])
+    for step, run in sorted(runs_of(view), key=lambda pair: pair[1].iteration):
+        rows.add_row(
+            *([str(run.iteration)] if has_iterations else []),
+            escape(step.name),
+            escape(format_fault_types(step)),
+            escape(run.node),
+            *([str(run.attempt)] if has_retries else []),
+            colorize(run.status),
+            format_active_seconds(run, step.duration_seconds),
+            format_touched(run) or "-",
+            *([escape(format_counters(run))] if verbose else []),
+            *([escape(explain_run_reason(run.reason))] if has_reasons else []),
+        )
+    parts: list[RenderableType] = [
+        heading,
+        *_approval_part(view),
+        *disarmed_part(view),
+        *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
+    ]
+    parts += pods_part(view.steps) + conditions_part(view.steps)
+    if view.shed:
+        parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {escape(view.id)}`[/]")
+    return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
+
+
+def is_uneventful_exploration(view: TaskView) -> bool:
+    """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
+    is_single_step = view.exploration is not None and not view.exploration.is_sequential
+    return is_single_step and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
+
+
+def mode_suffix(view: TaskView | PreviewAnswer) -> str:
+    """Return the task's mode in parentheses, or nothing for a single node, where the mode has no effect."""
+    return f" ({escape(view.mode)})" if len(view.targets) > 1 else ""
+
+
+def _service_parts(view: TaskView) -> list[RenderableType]:
+    """Return the results of the probes and assertions, and the traffic through the proxies.
+
+    An observed task has no probes, and its verdict already describes the traffic.
+    """
+    if view.service is None or view.verdict == Verdict.OBSERVED:
+        return []
+    numeric_columns = ["answers", "wrong"]
+    if any(probe.unknown for probe in view.service.probes):
+        numeric_columns.append("not asked")
+    rows = table("probe", *numeric_columns, right=numeric_columns)
+    for probe in view.service.probes:
+        counts = (probe.asked, probe.bad, probe.unknown)
+        rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
+    traffic_lines = [f"requests through the proxies: {escape(view.service.clients)}"] if view.service.clients else []
+    assertion_lines = (
+        f"assertion {colorize(_ASSERTION_VERDICTS[assertion.held])}: {escape(assertion.told)}"
+        for assertion in view.service.assertions
+    )
+    return [*([rows] if rows.row_count else []), *latency_part(view.service.probes), *traffic_lines, *assertion_lines]
+
+
+def search_parts(view: TaskView) -> list[RenderableType]:
+    """Return the findings of an exploration so far."""
+    if view.exploration is None:
+        return []
+    from raftchaos.report.weak_spots import format_note, summarize_search
+
+    if (search := summarize_search(view)) is None:
+        return []
+    lines = ["", escape(search.total)]
+    for spot in search.weak_spots:
+        lines += [f"[red]{spot.number:2}[/]  [bold]{escape(spot.name)}[/] {escape(spot.effect)}"]
+        lines += [f"      {escape(spot.evidence)}"]
+    lines += [f"[yellow] ![/]  {escape(format_note(note))}" for note in search.warnings]
+    lines += ["", *(escape(format_note(note)) for note in search.others), *filter(None, [search.risk])]
+    if search.progress:
+        lines.append(escape(search.progress))
+    if search.weak_spots:
+        lines.append(f"as an experiment: `raftchaos report {escape(view.id)} --experiment 1 > weak-spot.yaml`")
+    return [*lines, ""]
+
+
+def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
+    """Return a table of each probe's latency percentiles in each window, beside its objective."""
+    numeric_columns = ["p50", "p95", "p99", "promised"]
+    rows = table("response time", "", *numeric_columns, right=numeric_columns)
+    for probe in probes:
+        for phase, label in _PHASE_LABELS.items():
+            if latency := getattr(probe, phase):
+                objective = f"< {probe.below_ms} ms" if probe.below_ms else ""
+                percentiles = (f"{milliseconds} ms" for milliseconds in (latency.p50, latency.p95, latency.p99))
+                rows.add_row(escape(probe.name), label, *percentiles, objective)
+    return [rows] if rows.row_count else []
+
+
+def _approval_part(view: TaskView) -> list[RenderableType]:
+    """Return a line that names the task's approver, or says that it needs one."""
+    if view.status == TaskStatus.AWAITING_APPROVAL:
+        return [f"[yellow]someone other than its submitter must approve it: `raftchaos task approve {view.id}`[/]"]
+    return [f"approved by {escape(view.approved_by)}"] if view.approved_by else []
+
+
+def _verdict_part(view: TaskView) -> list[RenderableType]:
+    """Return the verdict with its explanation, preceded by the weakness to look for, if any."""
+    if not view.verdict:
+        return []
+    explanation = explain_verdict(view)
+    verdict_line = f"verdict {colorize(view.verdict)}" + (f": {escape(explanation)}" if explanation else "")
+    weakness = typical_causes(view)
+    parts = [f"look for {weakness}"] if weakness else []
+    return [*parts, f"{verdict_line}; {NO_VERDICT_HINT}" if view.verdict == Verdict.OBSERVED else verdict_line]
+
+
+def disarmed_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
+    """Return a line that names the safety nets that a task or preview has disabled."""
+    return [f"[yellow]without the safety net {escape(', '.join(view.disarmed))}[/]"] if view.disarmed else []
+
+
+def pods_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
+    """Return a line for each step that targets pods."""
+    return [f"{escape(step.name)}: pods {escape(', '.join(step.pods))}" for step in steps if step.pods]
+
+
+def conditions_part(steps: Sequence[StepView | PlannedStep]) -> list[RenderableType]:
+    """Return a line for each step that has a condition."""
+    return [f"{escape(step.name)}: only if {escape(step.when)}" for step in steps if step.when]
+
+
+def runs_of(view: TaskView) -> Iterator[tuple[StepView, RunView]]:
+    """Yield every run of a task with its step, in order."""
+    for step in view.steps:
+        for run in step.runs:
+            yield step, run
+
+
+def format_fault_types(step: StepDefinition) -> str:
+    """Return the types of a step's faults, or else the name of its scenario."""
+    return ", ".join(fault.type for fault in step.faults) or step.scenario
+
+
+def format_touched(run: RunView) -> str:
+    """Format how much each fault of a run affected, in its own unit, such as `120, 65536` for two faults."""
+    return ", ".join(str(int(effect.get(TOUCHED_COUNTER, 0))) for effect in run.effects)
+
+
+def format_counters(run: RunView) -> str:
+    """Format the other counters of each fault of a run, such as `requests 120, bytes 4096; bytes 4096`."""
+    per_fault = (
+        ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED_COUNTER)
+        for effect in run.effects
+    )
+    return "; ".join(counters for counters in per_fault if counters)
+
+
+def format_active_seconds(run: RunView, planned_seconds: float) -> str:
+    """Format the seconds for which a run's faults were active.
+
+    The prefix `≤` marks an upper bound: the node failed, or it was cut off and reported the end later.
+    """
+    if not run.active_ms or not run.ended_ms:
+        return "-"
+    seconds = max(0, run.ended_ms - run.active_ms) / 1000
+    is_upper_bound = run.reason in UNOBSERVED_END_REASONS or 0 < planned_seconds < seconds - LATE_REPORT_SECONDS
+    return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"
