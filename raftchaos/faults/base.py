@@ -1,7 +1,7 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one target. Leases, pulses and retries are handled by `raftchaos.faults.runtime.executor`,
-so a fault does not deal with them unless it opts in.
+A fault injects and reverts itself on one target. Leases, pulses and retries are handled by
+`raftchaos.faults.runtime.executor`, so a fault does not deal with them unless it opts in.
 """
 
 from __future__ import annotations

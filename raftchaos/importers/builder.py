@@ -293,7 +293,7 @@ def repeat_faults(
 
 
 def hosts_parameter(names: list[str]) -> dict[str, Any]:
-    """Return the `hosts_parameter` parameter of a network fault. Without names it is omitted, which selects every host."""
+    """Return the `hosts` parameter of a network fault. Without names it is omitted, which selects every host."""
     if not names:
         return {}
     return {"hosts": names[0] if len(names) == 1 else names}

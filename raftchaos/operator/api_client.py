@@ -110,7 +110,8 @@ class ApiServerClient:
 
         The watch ends after `_WATCH_SECONDS`. Raises ApiServerFailed.
         """
-        url = f"{self._blocking_client.url}{_collection_path(kind, namespace)}?watch=1&resourceVersion={version}&timeoutSeconds={_WATCH_SECONDS}"
+        query = f"watch=1&resourceVersion={version}&timeoutSeconds={_WATCH_SECONDS}"
+        url = f"{self._blocking_client.url}{_collection_path(kind, namespace)}?{query}"
         timeout = aiohttp.ClientTimeout(
             total=_WATCH_SECONDS + _REQUEST_TIMEOUT_SECONDS, sock_connect=_REQUEST_TIMEOUT_SECONDS
         )

@@ -1,7 +1,8 @@
 """Validates and analyzes the experiments and scenarios in Kubernetes resources.
 
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in separate
-processes that are killed at a time limit (`raftchaos.http_server.validator_pool`), one at a time for each user or namespace.
+processes that are killed at a time limit (`raftchaos.http_server.validator_pool`), one at a time for each user or
+namespace.
 """
 
 from __future__ import annotations

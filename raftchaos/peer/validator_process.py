@@ -1,7 +1,7 @@
 """A fork server for the sandboxed workers that parse and validate documents.
 
-`raftchaos.http_server.validator_pool` starts it as `python -m raftchaos.peer.validator_process`. Even callers with read-only access can
-submit documents, so the workers have no privileges: they can only compute and respond.
+`raftchaos.http_server.validator_pool` starts it as `python -m raftchaos.peer.validator_process`. Even callers with
+read-only access can submit documents, so the workers have no privileges: they can only compute and respond.
 """
 
 from __future__ import annotations

@@ -70,7 +70,8 @@ class ProbeAccess(Protocol):
     async def run_privileged(self, key: str) -> Any:
         """Perform the privileged operation of the probe with this key, and return its result.
 
-        `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or OSError.
+        `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or
+        OSError.
         """
         ...
 

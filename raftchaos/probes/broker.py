@@ -1,8 +1,8 @@
 """The remote procedure calls by which the sandboxed probe process uses its helper processes.
 
-The helpers perform the operations that the sandbox forbids (`raftchaos.probes.unprivileged_ops` and `raftchaos.probes.privileged_ops`).
-A request is one message with a function's name and arguments. It carries its own reply socket, so that no request waits
-for another. Closing the reply socket cancels the request.
+The helpers perform the operations that the sandbox forbids (`raftchaos.probes.unprivileged_ops` and
+`raftchaos.probes.privileged_ops`). A request is one message with a function's name and arguments. It carries its own
+reply socket, so that no request waits for another. Closing the reply socket cancels the request.
 
 A reply is a pair: the class name of an error and its details, or an empty name and the return value.
 """

@@ -80,7 +80,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    1,
+    2,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
@@ -92,7 +92,7 @@ version of the replicated state, so that a peer refuses the directory before it 
 HALTS: Final = Format("halts", 1, "move the file away, which forgets the halts that only this peer knows")
 PROXIES: Final = Format("proxies", 1, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
-TASK_REPORT: Final = Format("task-report", 1, "move the folder away; old reports then lack what this node saw")
+TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack what this node saw")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """Faults can outlive the build that injected them. If this version ever rises, keep reading the earlier ones."""
@@ -101,7 +101,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """Its version also covers the payloads of the entries, apart from the commands inside them."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 2, "take a new backup from a cluster that runs this build")
+BACKUP: Final = Format("backup", 3, "take a new backup from a cluster that runs this build")
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

@@ -15,7 +15,9 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
     AssertionKind.DETECTS: "Add an alert for this fault, or make it fire sooner.",
     AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
-    AssertionKind.AMPLIFICATION: "Limit retries: use few, with exponential backoff, at only one level of the call chain.",
+    AssertionKind.AMPLIFICATION: (
+        "Limit retries: use few, with exponential backoff, at only one level of the call chain."
+    ),
     AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
     AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     AssertionKind.ANOMALIES: "Check what else the fault affected.",

@@ -1,9 +1,9 @@
 """The durable journal: a write-ahead log with group commit, and the snapshot that it follows.
 
-The file `log` holds a header and then one checksummed record (`records.checksummed`) for each batch of changes. One thread
-at a time writes and syncs a batch; entries that are added meanwhile form the next one, so the event loop never waits
-for the log. A *checkpoint* stores a new snapshot and replaces the log with the entries after it. Both files are written
-under other names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
+The file `log` holds a header and then one checksummed record (`records.checksummed`) for each batch of changes. One
+thread at a time writes and syncs a batch; entries that are added meanwhile form the next one, so the event loop never
+waits for the log. A *checkpoint* stores a new snapshot and replaces the log with the entries after it. Both files are
+written under other names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
 
 The samples depend on the kind of assertion. For one about a proxy, they count the requests and connections that clients
-started in each second (see `raftchaos.core.evaluation.retry_analysis`). For one about anomalies, they give the time up to which
-the node's analyst has searched, and the number of anomalies since the first fault that no fault explains. An assertion
-without enough data remains undecided.
+started in each second (see `raftchaos.core.evaluation.retry_analysis`). For one about anomalies, they give the time up
+to which the node's analyst has searched, and the number of anomalies since the first fault that no fault explains. An
+assertion without enough data remains undecided.
 """
 
 from __future__ import annotations

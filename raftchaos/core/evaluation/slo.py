@@ -8,8 +8,8 @@ significant.
 
 `Objective.inconclusive_reason` interprets them against the service, and reports whatever prevents a pass.
 
-The objective is met only if both return None. The statistics come from `raftchaos.core.evaluation.window_stats`, and the tests
-from `raftchaos.core.evaluation.sequential_test`.
+The objective is met only if both return None. The statistics come from `raftchaos.core.evaluation.window_stats`, and
+the tests from `raftchaos.core.evaluation.sequential_test`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Confirms suspected weak spots with paired sequential tests.
 
-A paired test (`raftchaos.core.evaluation.paired_test`) compares a set of faults with each subset that lacks one fault. Each of
-these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the trials of one test and
-feeds their outcomes to it. `AlphaBudget` divides the search's error budget among the tests.
+A paired test (`raftchaos.core.evaluation.paired_test`) compares a set of faults with each subset that lacks one fault.
+Each of these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the trials of one
+test and feeds their outcomes to it. `AlphaBudget` divides the search's error budget among the tests.
 
 `WeakSpotConfirmer` starts and ends the tests of all endpoints, and keeps the confirmed weak spots.
 """

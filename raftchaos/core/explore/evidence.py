@@ -1,8 +1,9 @@
 """The evidence that one set of faults is harmless at one endpoint.
 
 A set *touches* a request that carries it and reaches the proxies of all its faults. The set *holds* when its hold test
-(`raftchaos.core.evaluation.paired_test`) is significant and it has also passed in a few *solo* trials, which no other fault
-touched. Solo trials are needed because another fault may mask the set's effect, or be the only way to its proxies.
+(`raftchaos.core.evaluation.paired_test`) is significant and it has also passed in a few *solo* trials, which no other
+fault touched. Solo trials are needed because another fault may mask the set's effect, or be the only way to its
+proxies.
 """
 
 from __future__ import annotations

@@ -83,7 +83,8 @@ class NonParticipantCounts(Record, frozen=True, array_like=True):
     """The finished requests of one endpoint that had no trial token. Requests of probes are not counted."""
 
     endpoint: Text
-    """The endpoint, or `raftchaos.core.stats.traffic_bucket.OTHER` for the sum of all but the busiest, which gets no trials.
+    """The endpoint, or `raftchaos.core.stats.traffic_bucket.OTHER` for the sum of all but the busiest, which gets no
+    trials.
     """
     requests: Count
     failed: Count

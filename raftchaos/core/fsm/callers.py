@@ -72,7 +72,7 @@ The API sets it for each request, and code that proposes a command on the caller
 
 
 def caller_queue_class() -> tuple[bool, str]:
-    """Return whether the current caller may write, and its key, for fair queuing in `raftchaos.http_server.fair_queue`."""
+    """Return whether the current caller may write, and its key for the HTTP server's fair queuing."""
     caller = CALLER.get()
     return caller is None or caller.allows(Role.OPERATOR), caller_key()
 

@@ -1,7 +1,7 @@
 """The records of the undo journal and their file format.
 
-A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.checksummed`), each holding a MessagePack map.
-An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
+A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.checksummed`), each holding a MessagePack
+map. An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
 """
 
 from __future__ import annotations

@@ -221,7 +221,8 @@ class PodRedirector:
         if port.calls:
             outbound_redirect.add_rules(parts, port.port, proxy_port)
         else:
-            statement = f'meta nfproto @{parts.qualified_name("live")} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
+            live_set = parts.qualified_name("live")
+            statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
             parts.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
         existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.calls else []
         (problem,) = await run_blocking(install_rules, [(port.netns, parts.render())], self._host.inherited_fds)

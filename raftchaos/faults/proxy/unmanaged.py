@@ -97,7 +97,8 @@ class UnmanagedFaults:
         """Inject either all of the faults into a proxy or none of them, and return their common key."""
         await self._wait_until_ready()
         self._change_count += 1
-        key = f"{TOXIPROXY_RUN_PREFIX}{quote(label[:_MAX_LABEL_LENGTH], safe='')}/{self._incarnation}/{self._change_count}"
+        quoted_label = quote(label[:_MAX_LABEL_LENGTH], safe="")
+        key = f"{TOXIPROXY_RUN_PREFIX}{quoted_label}/{self._incarnation}/{self._change_count}"
         injections = tuple(
             self._create_injection(key, index, requested, PROXY_TARGET_PREFIX + proxy)
             for index, requested in enumerate(faults)

@@ -46,16 +46,28 @@ _RESOURCES: Final = {
     "other": "amount",
 }
 _HEADER_PROBLEMS: Final = {
-    HeaderPropagation.DROPPED: "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`",
-    HeaderPropagation.REWRITTEN: "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged",
-    HeaderPropagation.SOMETIMES: "only some requests bring the header {header} to {proxies}: check retries and thread pools",
+    HeaderPropagation.DROPPED: (
+        "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`"
+    ),
+    HeaderPropagation.REWRITTEN: (
+        "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged"
+    ),
+    HeaderPropagation.SOMETIMES: (
+        "only some requests bring the header {header} to {proxies}: check retries and thread pools"
+    ),
     HeaderPropagation.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
     HeaderPropagation.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
 }
 _UNDECIDED_CAUSES: Final = {
-    UndecidedReason.NO_EFFECT: "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`",
-    UndecidedReason.ERROR_TEXT: "responses look like errors, by their text, status or redirect: name their text in `errorTexts`",
-    UndecidedReason.FAILS_SOMETIMES: "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`",
+    UndecidedReason.NO_EFFECT: (
+        "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`"
+    ),
+    UndecidedReason.ERROR_TEXT: (
+        "responses look like errors, by their text, status or redirect: name their text in `errorTexts`"
+    ),
+    UndecidedReason.FAILS_SOMETIMES: (
+        "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`"
+    ),
     UndecidedReason.RARE: "too few requests used them: send more, or raise `customersPercent`",
 }
 

@@ -1,7 +1,8 @@
 """The ways in which a value in a document can be invalid.
 
 A validator returns a `Violation`, or None if the value is valid. Each class has a stable code and the facts that a
-program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text` the words.
+program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text`
+the words.
 
 A rule that only one field has, such as "delayMs above 0 beside reorderPercent", is described where it is checked, as
 the violation's `requirement`: a noun phrase that completes "expected ...". No code reads a requirement.

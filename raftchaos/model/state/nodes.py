@@ -21,7 +21,9 @@ class NodeIncident(Record, frozen=True, array_like=True):
     """A period in which a node was unhealthy, or the instant at which its peer restarted."""
 
     what: str
-    """The reason given to the runs that the incident ended (see `raftchaos.core.fsm.run_reasons`), or for the degradation."""
+    """The reason given to the runs that the incident ended (see `raftchaos.core.fsm.run_reasons`), or for the
+    degradation.
+    """
     since_ms: Count
     """The time at which the cluster learned of the incident."""
     until_ms: Count = 0

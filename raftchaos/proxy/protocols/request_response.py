@@ -21,7 +21,7 @@ class ProtocolError(Exception):
     """The bytes belong to another protocol, or to a mode of this one in which requests cannot be delimited."""
 
     def __init__(self, counter: str = "unread_other") -> None:
-        """Record the name of the counter under which faults report the connection (see `raftchaos.model.catalog_text`)."""
+        """Record the name of the counter under which faults report the connection in their effects."""
         self.counter = counter
 
 

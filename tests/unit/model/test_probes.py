@@ -119,7 +119,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "parameters": {"url": "ftp://shop"}}, "a URL, such as http://"),
     ({**HTTP, "parameters": {"url": "http://shop:99999/"}}, "a URL, such as http://"),
     ({**HTTP, "parameters": {**URL, "caFile": "/a", "verify": False}}, ": false, caFile or verify: false, not both"),
-    ({**HTTP, "expect": {"body": {"matches": "(a"}}}, "expect.body.matches: the text \"(a\", an RE2 regular expression"),
+    ({**HTTP, "expect": {"body": {"matches": "(a"}}}, 'expect.body.matches: the text "(a", an RE2 regular expression'),
     ({**HTTP, "expect": {"body": {"matches": "a{1001}"}}}, "an RE2 regular expression"),
     ({**HTTP, "expect": {"body": {"jsonPath": "$.a["}}}, "(unexpected end of query)"),
     ({**HTTP, "expect": {"body": {"jsonPath": "status"}}}, "a JSONPath, such as $.status"),
