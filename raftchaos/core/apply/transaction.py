@@ -191,4 +191,6 @@ class Transaction:
         self.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
 
 
-TABLE_NAMES: Final = frozenset(name for name, kind in Transaction.__annotations__.items() if kind.startswith("Table["))
+TABLE_NAMES: Final = frozenset(
+    name for name, kind in Transaction.__annotations__.items() if kind.startswith(CopyOnWriteDict.__name__)
+)
