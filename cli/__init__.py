@@ -6,7 +6,7 @@ functions that need them, because importing is most of the run time of a short c
 
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
-- `options`, `timeparse` and `completion` parse and complete arguments.
+- `options`, `timeparse` and `completion` parse and complete arguments; `init_prompts` asks the questions of `init`.
 - `connection` calls a peer, with the credentials that `contexts` has stored.
 - `files` reads experiments and writes reports; `csv_readings` reads time series.
 - `runner` submits tasks, waits for them, and cancels them when the command is interrupted.

@@ -76,11 +76,10 @@ def call_peer(
 def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
     """Return the error's hint, adapted to the peers that the user named and to the project in the current folder."""
     hint = error.hint
-    if local_peer := error.details.get("meant"):
+    if local_peer := error.details.get("meant"):  # The user probably meant this peer, which runs on another port.
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
-    if hint == START_A_PEER and os.path.isfile(
-        _DEFAULT_PEER_CONFIG
-    ):  # Without its configuration a peer has no proxies.
+    # Without its configuration a peer has no proxies.
+    if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
     if PEERS_META_KEY not in context.meta:
         return hint
@@ -99,6 +98,6 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
 
 
 def _command_for_peer(context: click.Context, right_peer: str, wrong_peer: str) -> str:
-    """Return the user's command line with `--peer right_peer` in place of `--peer wrong_peer`, or of no such option."""
+    """Return the user's command line with `--peer right_peer` added and any `--peer wrong_peer` removed."""
     without_peer = re.sub(f" --peer[ =]'?{re.escape(wrong_peer)}'?(?= |$)", "", typed_command())
     return without_peer.replace(context.command_path, f"{context.command_path} --peer {right_peer}", 1)

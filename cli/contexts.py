@@ -1,4 +1,7 @@
-"""The credentials that `raftchaos login` stores for each cluster, in a file that only the user may read."""
+"""The credentials that `raftchaos login` stores for each cluster, in a file that only the user may read.
+
+A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` chooses the credentials for a command.
+"""
 
 from __future__ import annotations
 

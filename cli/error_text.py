@@ -24,7 +24,7 @@ def usage_error(error: click.ClickException) -> UsageError:
 
 
 def complete_hint(error: RaftchaosError, arguments: Sequence[str], command_path: str) -> Hint:
-    """Return the error's hint with what only the command line knows.
+    """Return the error's hint, completed with the help of the command that the user typed.
 
     A misspelled argument yields the corrected command. A usage error without a hint of its own points to `--help`.
 

@@ -1,8 +1,8 @@
-"""Hints for an experiment that tests nothing, derived from the counters of the peer's proxies.
+"""Warnings and hints for an experiment that tests nothing, derived from the counters of the peer's proxies.
 
-The usual causes are a service that bypasses its proxies and a dependency that is down.
-
-A proxy fault affects nothing while no client uses the proxy, so the user is warned about unused proxies.
+A proxy fault affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies when the
+experiment starts. An inconclusive task ends with *corrections*, which address the usual causes: a service that bypasses
+its proxies, and a dependency that is down.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 A service must be healthy for longer than this before the first fault is injected.
 """
 _POLL_INTERVAL_SECONDS: Final = 0.5
+_UpstreamErrors = dict[tuple[str, str], int]
+"""The number of failed upstream connections, by proxy name and upstream address."""
 
 
 async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) -> list[str]:
@@ -65,10 +67,6 @@ async def warn_about_unused_proxies(client: Client, views: Sequence[TaskView]) -
                     print_note(f"note: {sanitize(line)}")
                 return
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
-
-
-_UpstreamErrors = dict[tuple[str, str], int]
-"""The number of failed upstream connections, by proxy name and upstream address."""
 
 
 async def collect_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:

@@ -1,4 +1,4 @@
-"""On a terminal, the command prompts for the service's address, its dependencies, and what counts as healthy."""
+"""The interactive prompts of `raftchaos init`: the service's address, its dependencies, and what counts as healthy."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
     )
     _echo_stderr("2. What does it depend on?")
     for number, dependency in enumerate(suggestions, 1):
-        user = "your service" if dependency.used_by_service else dependency.used_by
-        connection = f"{user} is connected" if user else ""
+        client = "your service" if dependency.used_by_service else dependency.used_by
+        connection = f"{client} is connected" if client else ""
         _echo_stderr(f"   {number}  {dependency.address:<21} {dependency.service:<13} {connection}".rstrip())
     if not suggestions:
         _echo_stderr(

@@ -94,6 +94,7 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     from raftchaos.identity.unix_socket import find_peer_pid
 
     running = call_peer(settings.listen, lambda client: client.proxies())
+    # A configured port of 0 stands for any port, so each running proxy is also listed with that port.
     actual = {(proxy.name, port, proxy.upstream) for proxy in running for port in (0, parse_address(proxy.listen)[1])}
     configured = {
         (name, parse_address(listen, any_port=True)[1], upstream) for name, listen, upstream, *_ in settings.proxies
@@ -171,7 +172,7 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
             hosts_by_address[proxy["cluster"]] = parse_port_range(proxy["cluster"])[0]
     if exposed_address := next((address for address, host in hosts_by_address.items() if not is_loopback(host)), None):
         return f"listens at {exposed_address}, which other machines may reach"
-    # If it is locked, the peer is running.
+    # A locked data directory belongs to a running peer, and is not inspected.
     if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
         other_members = inspect_directory(settings.data_dir).log_summary.members.keys() - {settings.name}
         return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else ""

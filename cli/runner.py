@@ -24,30 +24,29 @@ from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.state.statuses import InterruptReason
 
 if TYPE_CHECKING:
-    from raftchaos.client import Client
-    from raftchaos.model.api.tasks import TaskView
-
-    TaskSubmission = Coroutine[Any, Any, list[TaskView]]
     from raftchaos.cli.views.output import TableContent
+    from raftchaos.client import Client
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import TaskView
     from raftchaos.model.loader import Document
 
+    TaskSubmission = Coroutine[Any, Any, list[TaskView]]
+
 T = TypeVar("T")
+_CANCEL_TIMEOUT_SECONDS: Final = 60.0
+"""The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
+_CLEANUP_GRACE_SECONDS: Final = 2.0
+"""The time that cleanup may still take after a second Ctrl-C. Submitting and canceling take less."""
+_SIGNAL_EXIT_BASE: Final = 128
+"""By shell convention, a command that a signal ended exits with this plus the signal's number."""
+_JUNIT_SUFFIX: Final = ".xml"
+"""The suffix of the only report format that can hold several experiments."""
 
 
 class WaitTimeoutError(RaftchaosError):
     """A task did not end within the time that the command was willing to wait."""
 
     spec = ErrorSpec("waited-too-long", 504, 4, False, "the task continues; `raftchaos task watch TASK` waits again")
-
-
-_CANCEL_TIMEOUT_SECONDS: Final = 60.0
-"""The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
-_CLEANUP_GRACE_SECONDS: Final = 2.0
-"""The time that cleanup may still take after a second Ctrl-C. TaskSubmission and canceling take less."""
-_SIGNAL_EXIT_BASE: Final = 128
-"""By shell convention, a command that a signal ended exits with this plus the signal's number."""
 
 
 def wait_timeout_error(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitTimeoutError:
@@ -248,10 +247,6 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: 
     return not lost_nodes
 
 
-_JUNIT_SUFFIX: Final = ".xml"
-"""The suffix of the only report format that can hold several experiments."""
-
-
 class WaitOptions(NamedTuple):
     """The options of `raftchaos run` that control how it waits for its tasks."""
 
@@ -313,8 +308,6 @@ async def _run_group(
     """Submit a group of experiments together, wait for each, and append the results to `finished` and `reports`."""
     from raftchaos.cli.hints import warn_about_unused_proxies
 
-    pass  # SELFIMPORT
-
     warning_tasks: list[asyncio.Task[None]] = []
 
     async def submit_group() -> list[TaskView]:
@@ -351,16 +344,12 @@ async def submit_experiments(
 ) -> list[TaskView]:
     """Submit the experiments. If one is refused, the earlier ones keep running unless `cancel_on_error` is set."""
     views: list[TaskView] = []
-    for orchestration in experiments:
+    for experiment in experiments:
         try:
-            views.append(
-                await client.submit(orchestration.source_data, scenarios=scenarios_of(orchestration, documents))
-            )
+            views.append(await client.submit(experiment.source_data, scenarios=scenarios_of(experiment, documents)))
         except RaftchaosError as error:
             submitted_ids = [view.id for view in views]
             if submitted_ids and cancel_on_error:
-                pass  # SELFIMPORT
-
                 await cancel_tasks(client, submitted_ids)
             elif submitted_ids:
                 error.message += f" (submitted before it: {', '.join(submitted_ids)})"

@@ -6,9 +6,8 @@ from datetime import UTC, datetime
 
 from raftchaos.errors import UsageError
 
-_MAX_EPOCH_SECONDS = (
-    1e11  # Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds.
-)
+_MAX_EPOCH_SECONDS = 1e11
+"""Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds."""
 
 
 def parse_timestamp(text: str) -> float:

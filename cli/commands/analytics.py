@@ -1,10 +1,9 @@
 """`raftchaos analytics`: anomalies, health, forecasts and trends of recorded metrics or of a CSV file.
 
-`anomalies`, `insights`, `health` and `impact` show what a peer has computed from its recordings.
-
-`forecast` and `trend` analyze a single recorded metric.
-
-`decompose` splits a recorded metric or a CSV file into trend, seasons and remainder.
+- `anomalies`, `insights`, `health` and `impact` show what a peer has computed from its recordings.
+- `forecast` and `trend` analyze a single recorded metric.
+- `decompose` splits a recorded metric or a CSV file into trend, seasons and remainder.
+- `detect` gives each row of a CSV file an anomaly score.
 """
 
 from __future__ import annotations
@@ -41,6 +40,12 @@ _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes
 _FIRST_ANALYSIS_SECONDS = 130.0
 """The recording time after which at least one full minute has been analyzed."""
 _MAX_INSIGHT_ROWS = 50
+_DEFAULT_TREND_SECONDS = 3600.0
+_MAX_FORECAST_ROWS = 24
+_MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
+# These are the suffixes that `--period` accepts, with their seconds.
+_PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
+METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
 
 
 @click.command("anomalies")
@@ -192,12 +197,6 @@ def _affected_metrics(anomaly: Anomaly) -> str:
     return escape(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)
 
 
-_DEFAULT_TREND_SECONDS = 3600.0
-_MAX_FORECAST_ROWS = 24
-
-METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
-
-
 @click.command("forecast")
 @METRIC_ARGUMENT
 @click.option(
@@ -269,11 +268,6 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
         for change in estimate.change_points
     ]
     show(output, response, rows, *map(escape, (*changes, estimate.sentence)))
-
-
-_MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
-# These are the suffixes that `--period` accepts, with their seconds.
-_PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
 
 
 @click.command("decompose")

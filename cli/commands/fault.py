@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 Json = dict[str, Any]
 T = TypeVar("T")
-EXIT_UNKNOWN = 4
+_EXIT_NODE_UNREACHABLE = 4
 """The exit code when a node did not respond, so that its active faults are unknown."""
 
 
@@ -97,7 +97,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
         show(output, data, *error_lines, conclusion)
     if any(fault.mark == ObservedFault.LEFT_OVER for _, fault in active_faults):
         return RevertFailed.spec.exit_code
-    return EXIT_UNKNOWN if errors_by_node else 0
+    return _EXIT_NODE_UNREACHABLE if errors_by_node else 0
 
 
 @command.command("inject")

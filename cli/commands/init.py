@@ -101,24 +101,24 @@ def command(
         )
     config = folder / "peer.yaml"
     _check_overwrite([config], force)  # Fail before the user has answered any questions.
-    healthy = None if below_ms is None else HealthCriteria(parse_status(status or "2xx"), round(below_ms))
+    criteria = None if below_ms is None else HealthCriteria(parse_status(status or "2xx"), round(below_ms))
     named_dependencies = [parse_dependency(text) for text in depends_on]
     if service:
         target, first_response = asyncio.run(observe_service(parse_service_location(service)))
     else:
         target, first_response = prompt_service()
     named_dependencies = named_dependencies or prompt_dependencies(target)
-    healthy = healthy or prompt_health_criteria(target, first_response, status)
+    criteria = criteria or prompt_health_criteria(target, first_response, status)
 
     clusters = asyncio.run(detect_clusters(address for _, address in named_dependencies))
     unsupported_reason = onboarding_explore.unsupported_reason(target, [address for _, address in named_dependencies])
     if weak_spots and unsupported_reason:
         raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
     peer = plan_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
-    documents = generate_experiments(target, healthy, peer.name, peer.proxies)
+    documents = generate_experiments(target, criteria, peer.name, peer.proxies)
     if peer.entry:
         documents[onboarding_explore.EXPLORATION_NAME] = onboarding_explore.generate_exploration(
-            target, healthy, peer.name, peer.entry, peer.proxies
+            target, criteria, peer.name, peer.entry, peer.proxies
         )
     files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
     texts = {file: _experiment_text(file, document) for file, document in files.items()}
@@ -140,11 +140,11 @@ def command(
         click.echo(f"note: {problem}", err=True)
     search_command = ""
     if not (weak_spots or unsupported_reason):
-        arguments = ["raftchaos", "init", str(folder), "--service", str(target), "--below-ms", str(healthy.below_ms)]
+        arguments = ["raftchaos", "init", str(folder), "--service", str(target), "--below-ms", str(criteria.below_ms)]
         for name, address in named_dependencies:
             arguments += ["--depends-on", f"{name}={address}"]
-        if healthy.status != "2xx":
-            arguments += ["--status", str(healthy.status)]
+        if criteria.status != "2xx":
+            arguments += ["--status", str(criteria.status)]
         search_command = shlex.join([*arguments, "--force", "--weak-spots"])
     _show_next_steps(output, config, list(texts), peer, search_command)
 

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from raftchaos.model.api.cluster import NodeView
     from raftchaos.peer.recovery import RecoveryCandidate
 
+_DRAIN_POLL_SECONDS: Final = 0.5
+NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
+
 
 @click.command("force-new-cluster")
 @click.option(
@@ -95,10 +98,6 @@ def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
         confirmed = False
     if not confirmed:
         raise Refused("nothing was changed", hint="--yes-i-understand skips the confirmation")
-
-
-_DRAIN_POLL_SECONDS: Final = 0.5
-NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
 
 
 @click.group("node", cls=CommandGroup)

@@ -105,8 +105,8 @@ def run_command(
     blast_radius = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
     }
-    bounds = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), blast_radius)
-    settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, bounds)
+    policy = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), blast_radius)
+    settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, policy)
     peer_addresses, credentials = credentials_for(peers)
 
     async def run() -> None:

@@ -172,8 +172,8 @@ def checked_stdout() -> Iterator[TextIO]:
     """Yield stdout, and flush it at the end of the block.
 
     Raises:
-        OutputClosed: The reader has closed the pipe.
-        OutputFailed: Writing failed for another reason.
+        OutputClosedError: The reader has closed the pipe.
+        OutputFailedError: Writing failed for another reason.
     """
     if sys.stdout is None:
         raise OutputFailedError("stdout is closed, so the output cannot be shown")

@@ -147,9 +147,8 @@ class BarDisplay:
         if view is None:
             grid.add_row("waiting for the cluster")
             return grid
-        if (
-            search_progress := self._search_progress
-        ):  # An exploration's runs last until the deadline, so they show no progress.
+        # An exploration's runs last until the deadline, so they show no progress.
+        if search_progress := self._search_progress:
             fraction, line = search_progress
             grid.add_row(f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(fraction))
             return Group(grid, escape(current_activity(view) or line))

@@ -131,7 +131,7 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
-    if view.shed:
+    if view.shed:  # These details were dropped from the stored task to limit its size.
         parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {escape(view.id)}`[/]")
     return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
 
@@ -211,13 +211,13 @@ def _approval_part(view: TaskView) -> list[RenderableType]:
 
 
 def _verdict_part(view: TaskView) -> list[RenderableType]:
-    """Return the verdict with its explanation, preceded by the weakness to look for, if any."""
+    """Return the verdict with its explanation, preceded by the typical causes of the failure, if any."""
     if not view.verdict:
         return []
     explanation = explain_verdict(view)
     verdict_line = f"verdict {colorize(view.verdict)}" + (f": {escape(explanation)}" if explanation else "")
-    weakness = typical_causes(view)
-    parts = [f"look for {weakness}"] if weakness else []
+    causes = typical_causes(view)
+    parts = [f"look for {causes}"] if causes else []
     return [*parts, f"{verdict_line}; {NO_VERDICT_HINT}" if view.verdict == Verdict.OBSERVED else verdict_line]
 
 

@@ -26,6 +26,9 @@ from raftchaos.core.ports.api_backend import LAST_EVENT_NUMBER, EventGap, EventI
 from raftchaos.model.sse import ServerSentEvent, encode, heartbeat
 from raftchaos.model.state.events import Event
 
+IDLE_CHECK_INTERVAL_SECONDS = 1.0
+"""The interval at which an idle stream checks that its client is still connected and authorized."""
+
 
 class EventFeed:
     """A source of event streams that all read from one `EventLog`.
@@ -46,7 +49,7 @@ class EventFeed:
         self._wake_readers()
 
     async def stream(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
-        """Yield events until the feed is closed, and a `EventGap` for each range that the log no longer has.
+        """Yield events until the feed is closed, and an `EventGap` for each range that the log no longer has.
 
         Args:
             after: The position after which to start, or None for new events only. This peer need not have reached it
@@ -55,10 +58,10 @@ class EventFeed:
         position = EventId(*self._log.last_position) if after is None else after
         while not self._closed:
             changed = self._changed
-            floor = EventId(*self._log.last_dropped_position)
-            if position < floor:
-                yield EventGap(position, floor)
-                position = floor
+            last_dropped = EventId(*self._log.last_dropped_position)
+            if position < last_dropped:
+                yield EventGap(position, last_dropped)
+                position = last_dropped
             for event in self._log.after(position.index, position.number):
                 yield event
                 position = EventId(event.index, event.number)
@@ -73,14 +76,10 @@ class EventFeed:
         self._changed = asyncio.Event()
 
 
-IDLE_CHECK_INTERVAL_SECONDS = 1.0
-"""The interval at which an idle stream checks that its client is still connected and authorized."""
-
-
 async def events(context: Context, request: web.Request) -> web.StreamResponse:
     """Stream events as they happen.
 
-    The stream ends when the client disconnects or stops reading for `limits.EVENT_STREAM_WRITE` seconds, when its token
+    The stream ends when the client disconnects or stops reading for `limits.SSE_WRITE_TIMEOUT` seconds, when its token
     becomes invalid, or when the server stops.
     """
     last_event_id = request.headers.get("Last-Event-ID") or request.query.get("after")

@@ -1,7 +1,8 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
 The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both become
-a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs.
+a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs. A summary has a size limit, and its field `shed`
+lists the details that were dropped to meet it.
 """
 
 from __future__ import annotations
@@ -44,10 +45,8 @@ from raftchaos.model.state.tasks import Task
 
 PENDING = "pending"
 RUNNING = "running"
-NOT_STARTED_STATUSES = (
-    NOT_REACHED,
-    str(RunStatus.SKIPPED),
-)  # The statuses of steps that a finished task never started.
+NOT_STARTED_STATUSES = (NOT_REACHED, str(RunStatus.SKIPPED))
+"""The statuses of steps that a finished task never started."""
 FAILED_STATUSES = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 
 
@@ -223,7 +222,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         service=_service_outcome(task.judged),
         shed=task.shed,
         approved_by=task.approved_by,
-        broke_in=_broke_in(task.judged),
+        broke_in=_breach_point(task.judged),
     )
 
 
@@ -249,7 +248,7 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     )
 
 
-def _broke_in(evaluation: Evaluation) -> BreachPoint | None:
+def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
     return convert(evaluation.broke_in, BreachPoint | None, from_attributes=True)
 
 
@@ -279,7 +278,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,
-        broke_in=_broke_in(task.judged),
+        broke_in=_breach_point(task.judged),
     )
 
 

@@ -51,8 +51,9 @@ class Credentials(Struct, frozen=True):
 
     @classmethod
     def of(cls, text: str, authorities: str = "") -> Credentials:
-        """Parse `TOKEN@FINGERPRINT`, as `raftchaos token create` prints it. Empty text gives credentials without a
-        token.
+        """Parse `TOKEN@FINGERPRINT`, as `raftchaos token create` prints it.
+
+        Empty text gives credentials without a token.
 
         Raises:
             UsageError: The text is not a token. The message does not quote it, since it may be a secret.

@@ -99,7 +99,7 @@ class TaskCalls(ClientBase):
 
         Raises:
             NotFound: The task does not exist.
-            Refused: The task has not ended, and `read_unfinished` is false.
+            Refused: The task has not ended, and `so_far` is false.
         """
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
@@ -150,9 +150,8 @@ class TaskCalls(ClientBase):
                     view = await self._task_with_retries(task)
             finally:
                 listener.cancel()
-                await asyncio.wait(
-                    [listener], timeout=FINAL_EVENTS_TIMEOUT_SECONDS
-                )  # A stuck stream must not delay Ctrl-C.
+                # A stuck stream must not delay Ctrl-C.
+                await asyncio.wait([listener], timeout=FINAL_EVENTS_TIMEOUT_SECONDS)
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:

@@ -81,7 +81,7 @@ def demo_experiment(url: str) -> dict[str, Any]:
         "spec": {
             "description": "Can customers check out while payments fail, or are slow?",
             "coordinationMode": "parallel",
-            # The customers cover the time before and after.
+            # The probe runs only during the faults; the customers' traffic covers the time before and after.
             "steadyState": [{**probe, "during": ["chaos"]}],
             "steps": steps,
             "safety": {"deadlineSeconds": 120},

@@ -23,6 +23,7 @@ class DemoProcesses:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.family = local_peer.new_mark()
+        """The marker that all these processes and their descendants carry, so that leftovers can be found."""
         self.peers: dict[str, PeerProcess] = {}
         self.proxy_addresses: dict[str, str] = {}
         """The address of each peer's proxy, by peer name."""

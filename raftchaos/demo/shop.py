@@ -120,9 +120,11 @@ def front_app(
         if stock:
             await _call_dependency(request, [stock] * STOCK_ATTEMPTS, "stock")
         # Each attempt takes its address when it starts, so the load stays even under concurrent requests.
-        status, paid = await _call_dependency(request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS), "charge")
+        status, payment = await _call_dependency(
+            request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS), "charge"
+        )
         if status == 200:
-            return web.json_response({"paid": paid})
+            return web.json_response({"paid": payment})
         if charge_later and status != 404:
             return web.json_response({"item": request.query.get("item", "0"), "paid": None})
         return web.json_response({"error": "payments did not work"}, status=status)

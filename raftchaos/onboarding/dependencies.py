@@ -39,6 +39,8 @@ MAX_SUGGESTIONS: Final = 9
 _FIRST_EPHEMERAL_PORT: Final = 32_768
 """The start of the range from which the kernel assigns client ports."""
 
+_MIN_PROGRAM_NAME_LENGTH: Final = 4
+"""A shorter name could be the prefix of a service's name by chance."""
 # The ranks of suggested dependencies, most likely first.
 _RANK_USED_BY_SERVICE: Final = 0
 _RANK_WELL_KNOWN_IN_USE: Final = 1
@@ -96,7 +98,7 @@ def service_for_program(program: str) -> str:
         for service in SERVICES_BY_PORT.values()
         if program_name.startswith(service.lower()) or service.lower().startswith(program_name)
     )
-    return next(matches, "") if len(program_name) > 3 else ""
+    return next(matches, "") if len(program_name) >= _MIN_PROGRAM_NAME_LENGTH else ""
 
 
 def service_at(host: str, port: int) -> str:

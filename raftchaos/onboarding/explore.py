@@ -12,8 +12,8 @@ from raftchaos.onboarding.experiments import HealthCriteria, Json, PlannedProxy
 from raftchaos.onboarding.service import Service
 
 EXPLORATION_NAME: Final = "weak-spots"
-# "" is an unknown service; a dry run shows its protocol.
 _HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
+"""The services that may speak HTTP. The empty name is an unknown service, whose protocol a dry run reveals."""
 _REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
 _DEADLINE_SECONDS: Final = 300
 

@@ -87,6 +87,7 @@ def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
     """Return settings for free API and Raft ports, or no settings if the default ports are free."""
     if not busy_ports & {parse_address(address)[1] for address in (DEFAULT_API, DEFAULT_RAFT_LISTEN)}:
         return {}
+    # The defaults are 7480 and 7481, so the search starts with the next pair of ports.
     port = next(port for port in range(7482, 65_534, 2) if not busy_ports & {port, port + 1})
     return {"listen": f"127.0.0.1:{port}", "raft-listen": f"127.0.0.1:{port + 1}"}
 
@@ -103,7 +104,7 @@ def _name_settings(folder: Path) -> dict[str, str]:
     numbers = itertools.count(2)
     try:
         while default_data_dir(name).exists():
-            name = f"{base_name[:58]}-{next(numbers)}"
+            name = f"{base_name[:58]}-{next(numbers)}"  # With four digits, this is still a DNS label of 63 characters.
         usable = check_disk(default_data_dir(name)).state == "ok"
     except (OSError, HostEnvironmentError):
         usable = False

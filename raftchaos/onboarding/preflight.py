@@ -80,9 +80,7 @@ def _check_python() -> Check:
 
 def check_disk(data_dir: Path) -> Check:
     """Check that a peer can store its data in `data_dir`, or can create that directory."""
-    existing_path = next(
-        existing_path for existing_path in (data_dir, *data_dir.parents) if os.path.exists(existing_path)
-    )
+    existing_path = next(path for path in (data_dir, *data_dir.parents) if os.path.exists(path))
     fix = "choose another folder with --data-dir, or free up disk space"
     try:
         if existing_path == data_dir:

@@ -1,4 +1,7 @@
-"""Suggest next steps to the reader of a report, based on the verdict and its category."""
+"""Suggest next steps to the reader of a report, based on the task's verdict and the category of its reason.
+
+A *search* is an exploration: a task that looks for weak spots, the minimal sets of faults that break a service.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Generate a regression test for a weak spot: an ordinary experiment that fails until the weak spot is fixed."""
+"""Generate a regression test for a weak spot: an ordinary experiment that fails until the weak spot is fixed.
+
+A *weak spot* is a minimal set of faults that breaks a service, found by an exploration (*search*). The search's *entry*
+is the proxy in front of the service.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +18,7 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
 from raftchaos.model.explore.findings import Candidate, Exploration, ProxyReach, WeakSpot
 from raftchaos.model.faults.proxy.explore import BYTE_STREAM_TYPES
-from raftchaos.model.probes import probe_type as declared
-from raftchaos.model.probes import traffic
+from raftchaos.model.probes import probe_type, traffic
 from raftchaos.model.schema.base import SpecModel, document_fields
 from raftchaos.model.schema.secrets import HIDDEN
 from raftchaos.model.spec.documents import API_VERSION, OrchestrationSpec
@@ -151,11 +154,11 @@ def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> It
 
 def _probe_document(probe: ResolvedProbe) -> Json:
     """Return a probe, or the request of a hook, in the form that it has in a document."""
-    probe_type = declared(probe.type)
+    declaration = probe_type(probe.type)
     return {
         **to_plain(probe),
-        "parameters": _without_defaults(probe_type.parameters, probe.parameters),
-        "expect": _without_defaults(probe_type.expect, probe.expect),
+        "parameters": _without_defaults(declaration.parameters, probe.parameters),
+        "expect": _without_defaults(declaration.expect, probe.expect),
         "during": [phase.value for phase in probe.during],
         "from": _node_selector(probe.asked_by),
         "timeoutSeconds": probe.timeout_seconds,
@@ -167,7 +170,7 @@ def _node_selector(rule: SourcePolicy | TargetRule) -> Any:
 
 
 def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list[CandidateFault]:
-    """Return one fault for each protocol that the proxy carried. Only a search translates faults between protocols."""
+    """Return one fault for each protocol that the proxy carried, since an ordinary experiment does not adapt it."""
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
@@ -175,7 +178,7 @@ def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list
     grpc = over_grpc(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
     if grpc is None:
         return [http]
-    return [http, grpc] if reach.calls < reach.requests else [grpc]
+    return [http, grpc] if reach.calls < reach.requests else [grpc]  # `calls` counts the gRPC requests.
 
 
 def _fault_document(proxy: str, fault: CandidateFault) -> Json:

@@ -184,7 +184,7 @@ def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
 
 
 def step_label(step: StepView, run: RunView) -> str:
-    """Return the name of a run's step, with its iteration if that is not the first. In a rollout, that is the stage."""
+    """Return the name of a run's step, with its iteration (in a rollout, its stage) unless that is the first."""
     return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
 
 

@@ -1,8 +1,13 @@
 """Describe the findings of a search for weak spots, for the terminal, all report formats, the console and MCP.
 
 A summary has the confirmed weak spots, warnings (side effects of faults, and proxies that could not be searched), and
-notes on all other sets of faults. A *cell* holds the results of one set. An *arm* holds the counts for a weak spot or
-for one of its subsets. A *strain* is a side effect of a fault, such as retries or requests that pile up.
+notes on all other sets of faults.
+
+- A *weak spot* is a minimal set of faults that breaks the service. A set *holds* if the service survives it.
+- A *cell* contains the results of one set, and an *arm* the counts for a weak spot or for one of its subsets.
+- A *strain* is a side effect of a fault, such as retries or requests that pile up.
+- The *header* tells each proxy which faults a request should get, so services must pass it on. A proxy that it cannot
+  reach needs *global* faults (`Candidate.everybody`), which affect all requests.
 """
 
 from __future__ import annotations
@@ -36,7 +41,7 @@ from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.report.text import format_count, format_duration, format_names
 
 _SHED_CELLS: Final = "cells"
-"""The entry in a task's `shed` that says that its cells were dropped to save space."""
+"""The entry for the cells in `TaskView.shed`, which lists the details that were dropped to save space."""
 _MIN_RETRY_FACTOR: Final = 1.5
 """The growth in the number of requests that indicates retries. A smaller factor is noise."""
 _MAX_STRAIN_NOTES: Final = 3
@@ -326,15 +331,15 @@ def _has_global_faults(exploration: Exploration, reach: ProxyReach) -> bool:
 def _unsearched_notes(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
     """Yield a warning for each reason why proxies could not be searched."""
     warnings = _DRY_RUN_HEADER_WARNINGS if exploration.look_only else _HEADER_WARNINGS
-    for passing, templates in warnings.items():
+    for propagation, templates in warnings.items():
         proxies = [
             reach.proxy
             for reach in findings.reach
-            if reach.passing is passing and not _has_global_faults(exploration, reach)
+            if reach.passing is propagation and not _has_global_faults(exploration, reach)
         ]
         if not proxies:
             continue
-        arrives_nowhere = passing is HeaderPropagation.DROPPED and findings.header_reaches_no_proxy
+        arrives_nowhere = propagation is HeaderPropagation.DROPPED and findings.header_reaches_no_proxy
         text_template, advice_template = _ARRIVES_NOWHERE_WARNING if arrives_nowhere else templates
         text = text_template.format(header=exploration.header, entry=exploration.entry)
         advice = advice_template.format(header=exploration.header, entry=exploration.entry)

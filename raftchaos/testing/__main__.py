@@ -1,6 +1,7 @@
-"""The keeper: a process that runs the peer that a test run shares. See `raftchaos.testing.shared_peer`.
+"""The keeper: the process that runs the peer shared by all processes of a test run.
 
-Its arguments are the file descriptor of a listening Unix socket and the directory for the peer's files.
+Its arguments are the file descriptor of a listening Unix socket and the directory for the peer's files. Test processes
+connect to that socket; see `raftchaos.testing.shared_peer`.
 """
 
 from __future__ import annotations

@@ -179,7 +179,8 @@ class Explorer:
         for _ in range(_REPETITIONS):
             for fault_set in (faults, *(_without(faults, name) for name in faults)):
                 error = self._call_under(fault_set).error
-                if (error is None) is (fault_set == faults):
+                should_fail = fault_set == faults
+                if (error is not None) != should_fail:
                     contradiction = (
                         "passed under the same"
                         if error is None

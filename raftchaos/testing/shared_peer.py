@@ -1,8 +1,8 @@
 """Sharing of one peer among all processes of a test run, with connections as a reference count.
 
-The first process that needs the peer starts a *keeper* process (`raftchaos.testing`), which starts the peer. Each test
-process stays connected to the keeper for as long as it needs the peer, and the connection also closes if the process is
-killed. When the last connection closes, the keeper stops the peer, which reverts all faults.
+The first process that needs the peer starts a *keeper* process (`raftchaos.testing.__main__`), which starts the peer.
+Each test process stays connected to the keeper for as long as it needs the peer, and the connection also closes if the
+process is killed. When the last connection closes, the keeper stops the peer, which reverts all faults.
 """
 
 from __future__ import annotations

@@ -19,16 +19,16 @@ _MAX_SERIES_POINTS: Final = 11_000  # Prometheus has the same limit.
 _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
 _DEFAULT_HORIZON_MINUTES: Final = 30
-_BASELINE_LENGTHS: Final = 6
-"""The impact analysis receives other tasks' faults up to this many times the task's length (at least an hour) back."""
+_LOOKBACK_FACTOR: Final = 6
+"""How far back the impact analysis considers other tasks' faults, in task durations of at least an hour each."""
 
-HOUR = 3600.0
+_HOUR_SECONDS = 3600.0
 
 
 async def anomalies(context: Context, request: web.Request) -> web.StreamResponse:
     """List anomalies, starting with those that no fault explains."""
     return await _query_analyst(
-        context, "anomalies", since=_time_parameter(request, "since", context.clock.wall() - HOUR)
+        context, "anomalies", since=_time_parameter(request, "since", context.clock.wall() - _HOUR_SECONDS)
     )
 
 
@@ -92,7 +92,7 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     task = request.match_info["id"]
     now_ms = context.now_ms()
     start, end = fault_period(find_task(read.state, task, now_ms), now_ms)
-    faults = other_fault_periods(read.state, task, start - _BASELINE_LENGTHS * max(HOUR, end - start), now_ms)
+    faults = other_fault_periods(read.state, task, start - _LOOKBACK_FACTOR * max(_HOUR_SECONDS, end - start), now_ms)
     return await _query_analyst(context, "impact", start=start, end=end, faults=faults)
 
 
@@ -125,7 +125,9 @@ def _periods_parameter(request: web.Request) -> list[float]:
     return periods
 
 
-def _range_parameters(context: Context, request: web.Request, default_seconds: float = HOUR) -> tuple[float, float]:
+def _range_parameters(
+    context: Context, request: web.Request, default_seconds: float = _HOUR_SECONDS
+) -> tuple[float, float]:
     """Return the query parameters `start` and `end`, which default to the last `default_seconds`."""
     now = context.clock.wall()
     end = _time_parameter(request, "end", now)

@@ -19,7 +19,7 @@ CHUNK_BYTES: Final = 256 * 1024
 async def backup(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the replicated state as a file for `raftchaos restore`.
 
-    The file is sent in chunks. A client that stops reading for `limits.EVENT_STREAM_WRITE` seconds is disconnected.
+    The file is sent in chunks. A client that stops reading for `limits.SSE_WRITE_TIMEOUT` seconds is disconnected.
     """
     await read_state(context, request)
     if context.backups_in_progress >= _MAX_CONCURRENT_BACKUPS:

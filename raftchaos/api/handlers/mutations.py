@@ -1,8 +1,6 @@
 """Handlers that change tasks, nodes, halts and proxies.
 
 Clients may retry these requests: repeating one, with the same id where it takes one, has no further effect.
-
-A rerun submits the experiment of an earlier task as a new task.
 """
 
 from __future__ import annotations

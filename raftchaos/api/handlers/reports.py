@@ -2,6 +2,9 @@
 
 Each node keeps its own record of a task (`TaskRecord`), with the traffic and the probe results that it observed. The
 peer that receives the request fetches the records of all other nodes and merges them into the report.
+
+A record's field `asked` holds the *submission*: the complete task with its runs. It is the same on every node, so it is
+fetched from other nodes only if this one has no record.
 """
 
 from __future__ import annotations
@@ -166,8 +169,8 @@ def merge_report(
     submission = next((record.asked for record in records if record.asked is not None), None)
     spans = SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, summary.ended_ms)
     task = finished_task_view(summary, submission, now_ms)
-    off_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
-    return _assemble_report(task, submission, spans, off_ms, records, missing)
+    faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
+    return _assemble_report(task, submission, spans, faults_end_ms, records, missing)
 
 
 def merge_interim_report(
@@ -205,7 +208,7 @@ def _assemble_report(
     task: TaskView,
     submission: TaskWithRuns | None,
     spans: SpanGrid,
-    off_ms: int,
+    faults_end_ms: int,
     records: Sequence[TaskRecord],
     missing: Mapping[str, str],
 ) -> TaskReport:
@@ -215,8 +218,10 @@ def _assemble_report(
         experiment=None if submission is None else submission.task.orchestration,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
-        off_ms=off_ms,
-        traffic=merge_traffic(spans, records, task.started_ms, off_ms, live=task.status not in FINAL_TASK_STATUSES),
+        off_ms=faults_end_ms,
+        traffic=merge_traffic(
+            spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES
+        ),
         probes=() if submission is None else merge_probes(spans, submission, records),
         operations=merge_operations(operation for record in records for operation in record.operations),
         anomalies=None,

@@ -3,6 +3,9 @@
 A proxy that is created disabled is *unbound*: it exists only here, has no port, and is not yet a proxy of the node.
 Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It becomes
 unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
+
+Clients may use names that are invalid on a node. `ProxyRecord.called` holds the client's name for such a proxy, and
+`internal_proxy_name` gives the node's.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""toxiproxy's error messages, which its clients compare, and the parsing of JSON bodies by its rules."""
+"""toxiproxy's error messages, which its clients compare, and the parsing of JSON bodies by its rules.
+
+toxiproxy accepts any name for a proxy, so `internal_proxy_name` maps its names to those that a node accepts.
+"""
 
 from __future__ import annotations
 

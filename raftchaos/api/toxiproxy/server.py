@@ -101,9 +101,8 @@ class ToxiproxyServer:
             local_address = request.get_extra_info("sockname", ("",))[0]
             if is_loopback(local_address):
                 check_same_origin(request, self._hosts)
-            self._listener.mark_authenticated(
-                request, ""
-            )  # There are no credentials, so every client counts as authenticated.
+            # There are no credentials, so every client counts as authenticated.
+            self._listener.mark_authenticated(request, "")
             return await handler(request)
         except RaftchaosError as error:
             return _response_for_error(error)

@@ -25,7 +25,7 @@ from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.schema.base import document_fields as fields_of_part
+from raftchaos.model.schema.base import document_fields
 from raftchaos.model.schema.validator import parse_model_or_raise
 
 _MAX_SLICE_BYTES: Final = 64 * 1024  # The slicer hardly ever reads more than this at once.
@@ -86,7 +86,9 @@ class Toxic:
         parameters_type = FAULTS[self.type].parameters
         parameters = parse_model_or_raise(parameters_type, self.attributes).to_document()
         not_enumerated = (
-            field.key for field in fields_of_part(parameters_type) if get_origin(get_args(field.type)[0]) is not Literal
+            field.key
+            for field in document_fields(parameters_type)
+            if get_origin(get_args(field.type)[0]) is not Literal
         )
         return [name for name in not_enumerated if name in self.attributes and not _is_numeric(parameters.get(name))]
 
