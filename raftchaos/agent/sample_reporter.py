@@ -37,7 +37,7 @@ from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.probes import health, traffic
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     HealthScoreTooLow,
     HealthScoreUnavailable,
     MeasurementFailure,

@@ -20,9 +20,9 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path, read_regular_file
 from raftchaos.identity.private_files import check_private_file
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
-from raftchaos.model.probes.failure_text import describe_failure
-from raftchaos.model.probes.failures import ProbeFailure, UnexpectedStatus
+from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.schema.secrets import HIDDEN
+from raftchaos.model.state.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.notifiers.payloads import (

@@ -21,8 +21,8 @@ from raftchaos.agent.sample_reporter import SampleReporter
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
-from raftchaos.model.probes.failures import ProbeFailure, ProbeProcessUnresponsive
 from raftchaos.model.state.events import Event
+from raftchaos.model.state.probe_failures import ProbeFailure, ProbeProcessUnresponsive
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.runs import RunId
 from raftchaos.peer.analytics_feed import AnalyticsFeed

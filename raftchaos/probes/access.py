@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import Broker, BrokeredWorker

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from raftchaos import limits
 from raftchaos.model.probes.base import TextExpected
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     EvaluationTimeout,
     PatternNotMatched,
     PatternTooExpensive,

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from msgspec import convert
 
-from raftchaos.model.probes.failures import HelperFailed, ProbeFailure
+from raftchaos.model.state.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.base import ProbeUnavailableError
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
 from raftchaos.records.record import pack, unpack

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits, logs
-from raftchaos.model.probes.failures import HelperFailed
+from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import serve_requests

@@ -9,7 +9,8 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.json_paths import find_all
-from raftchaos.model.probes.failures import (
+from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
+from raftchaos.model.state.probe_failures import (
     BodyPartlySearched,
     HeaderMismatch,
     InvalidJsonBody,
@@ -22,7 +23,6 @@ from raftchaos.model.probes.failures import (
     UnexpectedStatus,
     excerpt,
 )
-from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError

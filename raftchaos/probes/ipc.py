@@ -17,7 +17,7 @@ from typing import Final, Literal, TypeVar
 
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
-from raftchaos.model.probes.failures import MeasurementFailure, ProbeFailure
+from raftchaos.model.state.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Finite, Record

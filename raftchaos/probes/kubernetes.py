@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos.kubernetes import Json
-from raftchaos.model.probes.failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
+from raftchaos.model.state.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
 
 

@@ -19,7 +19,7 @@ from aiohappyeyeballs import AddrInfoType
 from raftchaos import limits
 from raftchaos.address import parse_address
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     ErrorStatus,
     ProbeFailure,
     ResponseTimeout,

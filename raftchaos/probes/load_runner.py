@@ -15,8 +15,8 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditRequest
-from raftchaos.model.probes.failure_text import describe_failure
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, MainProcessChannel

@@ -7,7 +7,9 @@ import time
 
 from raftchaos import limits
 from raftchaos.model.probes.command import CommandExpected, CommandParameters
-from raftchaos.model.probes.failures import (
+from raftchaos.model.probes.file import FileExpected, FileParameters
+from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
+from raftchaos.model.state.probe_failures import (
     CountOutOfRange,
     FileMissing,
     FileModifiedInFuture,
@@ -20,8 +22,6 @@ from raftchaos.model.probes.failures import (
     UnexpectedFile,
     excerpt,
 )
-from raftchaos.model.probes.file import FileExpected, FileParameters
-from raftchaos.model.probes.process import ProcessExpected, ProcessParameters
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.unprivileged_ops import read_public_file
 

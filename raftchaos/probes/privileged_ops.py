@@ -22,9 +22,9 @@ from raftchaos.kubernetes import list_pods as pods_with
 from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
-from raftchaos.model.probes.failures import HelperFailed
 from raftchaos.model.probes.kubernetes import KubernetesParameters
 from raftchaos.model.probes.process import ProcessParameters
+from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.secret_files import read_secret_headers

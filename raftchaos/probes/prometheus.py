@@ -16,7 +16,8 @@ from urllib.parse import quote, urlencode
 from raftchaos import limits
 from raftchaos.model.probes.alert import AlertExpected, AlertParameters
 from raftchaos.model.probes.base import WebParameters
-from raftchaos.model.probes.failures import (
+from raftchaos.model.probes.prometheus import PrometheusExpected, PrometheusParameters
+from raftchaos.model.state.probe_failures import (
     AlertExpired,
     AlertFiring,
     AlertFlapping,
@@ -34,7 +35,6 @@ from raftchaos.model.probes.failures import (
     UnsupportedResultType,
     excerpt,
 )
-from raftchaos.model.probes.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError

@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec import convert
 
 from raftchaos.model.probes import probe_type as declared
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     MeasurementFailure,
     MeasurementTimeout,
     ProbeCrashed,

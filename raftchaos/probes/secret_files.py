@@ -9,8 +9,8 @@ from yarl import URL
 from raftchaos import limits
 from raftchaos.files import read_regular_file
 from raftchaos.model.probes.base import SecretReference, WebParameters
-from raftchaos.model.probes.failures import HelperFailed, SecretUnavailable
 from raftchaos.model.schema.error_text import format_expectation
+from raftchaos.model.state.probe_failures import HelperFailed, SecretUnavailable
 from raftchaos.probes.base import ProbeUnavailableError
 
 

@@ -24,7 +24,7 @@ from raftchaos.http_client import NoResponseError, describe_connect_error, http_
 from raftchaos.model.explore.findings import PROBE_HEADER
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import WebParameters
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ClosedAfterAccept,

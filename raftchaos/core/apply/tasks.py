@@ -20,12 +20,12 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.core.planning import admission
 from raftchaos.hints import InspectWith
-from raftchaos.model.probes.counts import CountsUnderFaults
-from raftchaos.model.probes.failure_text import describe_failure
 from raftchaos.model.reasons.execution import CancelRequested, EndHookFailed
 from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.evaluation import Evaluation, StoredProbeSummary
 from raftchaos.model.state.events import EventType
+from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration
 from raftchaos.model.state.runs import RunStatus, Survival
 from raftchaos.model.state.schedules import Schedule

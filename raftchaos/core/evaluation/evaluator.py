@@ -51,7 +51,6 @@ from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache
 from raftchaos.core.stats.response_times import response_times
-from raftchaos.model.probes.counts import CountsUnderFaults
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import Observation
 from raftchaos.model.reasons.steady_state import (
@@ -66,6 +65,7 @@ from raftchaos.model.reasons.steady_state import (
 )
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus

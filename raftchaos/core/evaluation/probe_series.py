@@ -23,7 +23,6 @@ from raftchaos.core.evaluation.traffic import StragglerTracker
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.core.evaluation.windows import FaultWindow, WindowKey
 from raftchaos.model.probes import traffic
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.observations import (
     LatestRequestsFailed,
     NoNodeCanProbe,
@@ -34,6 +33,7 @@ from raftchaos.model.reasons.observations import (
     ProbeNotReported,
     RequestsHanging,
 )
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedProbe, SourcePolicy
 from raftchaos.records.record import MAX_INT64
 

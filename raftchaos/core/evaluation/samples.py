@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, PendingRequests
 from raftchaos.core.stats.write_audit import WriteAuditStatus
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, PeerMessage, Record
 
 _NO_PENDING_REQUESTS = PendingRequests()

@@ -24,7 +24,7 @@ from math import sqrt
 from typing import Final, NamedTuple
 
 from raftchaos.core.evaluation.sequential_test import binomial_tail_bound
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import MAX_INT64
 
 _STREAK_P_VALUE: Final = 0.1

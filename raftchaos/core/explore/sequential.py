@@ -27,7 +27,7 @@ from raftchaos.model.explore.findings import (
     Findings,
     WeakSpot,
 )
-from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.runs import Run, RunStatus, Survival
 from raftchaos.model.state.tasks import Task
 

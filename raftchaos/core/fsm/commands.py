@@ -18,11 +18,11 @@ from msgspec import Raw, Struct, field
 from raftchaos.core.fsm.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.explore.findings import Findings
-from raftchaos.model.probes.counts import CountsUnderFaults
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
+from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, Pod, ResolvedOrchestration
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES
 from raftchaos.model.state.runs import Survival

@@ -34,9 +34,9 @@ from raftchaos.model.api.report import (
     TrafficPhase,
 )
 from raftchaos.model.probes import traffic
-from raftchaos.model.probes.failure_text import describe_failure
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.redaction import redact_experiment, redact_findings
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task

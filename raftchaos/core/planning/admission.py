@@ -22,8 +22,8 @@ from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning import capability, targeting
 from raftchaos.hints import Hint, InspectWith
-from raftchaos.model.probes.failures import MAX_FAILURE_BYTES
 from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.probe_failures import MAX_FAILURE_BYTES
 from raftchaos.model.state.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Schedule

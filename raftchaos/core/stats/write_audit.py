@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, Record
 
 _MAX_REPORTED_RANGES: Final = 2

@@ -14,7 +14,7 @@ from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.base import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.tasks import TaskView
-from raftchaos.model.probes.failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TaskPeriod = Literal["before", "faults", "after"]

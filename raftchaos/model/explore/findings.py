@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.probes.counts import CountsUnderFaults
+from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record, Text
 
 ALPHA: Final = 0.05

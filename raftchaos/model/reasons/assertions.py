@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
+from raftchaos.model.state.probe_failures import ProbeFailure
 
 # ---- holdsForShare
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.state.probe_failures import ProbeFailure
 
 Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
 """The resource that a fault consumes."""

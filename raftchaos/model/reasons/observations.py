@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.state.probe_failures import ProbeFailure
 
 # ---- Error counts
 

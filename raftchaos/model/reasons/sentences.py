@@ -14,10 +14,10 @@ from raftchaos.model.catalog_text import describe_unreadable_connections
 from raftchaos.model.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.model.explore.findings import HEADER_MISSING_MESSAGES, HeaderPropagation, UndecidedReason
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.probes.failure_text import describe_failure
 from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.statuses import NODE_DRAINED, NODE_REMOVED, NOT_REQUESTED, InterruptReason, ReasonCategory
 
 _SHORTEST_MENTIONED_MS: Final = 1000

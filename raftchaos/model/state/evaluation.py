@@ -7,10 +7,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.probes.counts import CountsUnderFaults
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raftchaos.model.explore.findings import ExplorationRecord
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, seed_of_name
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import Count, Record

@@ -12,8 +12,8 @@ import aiohttp
 
 from raftchaos import limits
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import ErrorStatus
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
+from raftchaos.model.state.probe_failures import ErrorStatus
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
 

@@ -14,7 +14,8 @@ import aiohttp
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.http_client import describe_connect_error
-from raftchaos.model.probes.failures import (
+from raftchaos.model.spec.write_audit import protocol_of
+from raftchaos.model.state.probe_failures import (
     ErrorStatus,
     NewestRecordsMissing,
     NoRecordsListed,
@@ -31,7 +32,6 @@ from raftchaos.model.probes.failures import (
     StoreTlsFailed,
     TooManyWrites,
 )
-from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.service_client import connect_failure, request_failure
 from raftchaos.probes.write_audit.http import HttpStore

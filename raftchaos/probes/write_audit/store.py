@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
+from raftchaos.model.state.probe_failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.service_client import ServiceClient
 

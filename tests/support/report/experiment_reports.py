@@ -19,12 +19,12 @@ from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.probes.failures import UnexpectedStatus
 from raftchaos.model.reasons.assertions import GoodAnswerShare
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import FailedRequests, ProbeCouldNotRun, TooManyErrors, WrongAnswers
 from raftchaos.model.reasons.steady_state import ClientRequestCount
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
+from raftchaos.model.state.probe_failures import UnexpectedStatus
 from raftchaos.model.state.resolved import (
     AssertionKind,
     ResolvedFault,

@@ -13,8 +13,8 @@ import redis
 from msgspec.structs import replace
 
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
 from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.model.state.probe_failures import NothingToVerify, StoreRequestFailed, StoreTlsFailed
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.ledgers import anomaly_ranges, write_and_verify

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     AlertFiring,
     AlertFlapping,
     AlertRuleMissing,

@@ -29,7 +29,7 @@ from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import HealthScoreTooLow, UnexplainedAnomaly
+from raftchaos.model.state.probe_failures import HealthScoreTooLow, UnexplainedAnomaly
 from raftchaos.model.state.resolved import (
     AssertionKind,
     ResolvedAssertion,

@@ -7,10 +7,10 @@ import pytest
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
 from raftchaos.core.fsm.task_summary import FinishedTask
-from raftchaos.model.probes.failures import UnexplainedAnomaly
 from raftchaos.model.reasons import assertions as reasons
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
+from raftchaos.model.state.probe_failures import UnexplainedAnomaly
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedAssertion, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import (

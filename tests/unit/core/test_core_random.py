@@ -21,12 +21,12 @@ from raftchaos.core.fsm.invariants import check
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.explore.findings import Candidate, Exploration, Findings
-from raftchaos.model.probes.counts import CountsUnderFaults
-from raftchaos.model.probes.failures import ProbeFailure
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.model.state.probe_counts import CountsUnderFaults
+from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import (
     HookAt,
     OnNoTargets,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.fsm.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask
-from raftchaos.model.probes.failures import ResponseTimeout
 from raftchaos.model.reasons.execution import EndHookFailed, StartHookFailed
 from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.state.probe_failures import ResponseTimeout
 from raftchaos.model.state.resolved import Condition, HookAt, ProbePhase, ResolvedHook
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory

@@ -10,11 +10,11 @@ from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditStatus, WriteLog, WriteSummary
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import StoreRequestFailed
 from raftchaos.model.reasons.assertions import DefectiveWrites, WriteAuditGap, WritesVerified
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.model.state.probe_failures import StoreRequestFailed
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 

@@ -8,167 +8,194 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.model.probes import failures
-from raftchaos.model.probes.failure_text import describe_failure
-from raftchaos.model.probes.failures import MAX_FAILURE_BYTES, MAX_TEXT_BYTES, ProbeFailure
+from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.state import probe_failures
+from raftchaos.model.state.probe_failures import MAX_FAILURE_BYTES, MAX_TEXT_BYTES, ProbeFailure
 from raftchaos.records.record import from_plain, pack, to_plain, unpack
 
 SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
-    (failures.ResponseTimeout(0.5), "no response within 0.5 s"),
-    (failures.ConnectRefused(), "cannot connect to it: Connection refused"),
-    (failures.HostNotFound(), "cannot connect to it: its host name cannot be resolved"),
-    (failures.ConnectFailed("No route to host"), "cannot connect to it: No route to host"),
-    (failures.ClosedAfterAccept(), "cannot connect to it: it accepts connections and closes them at once"),
-    (failures.TlsHandshakeFailed(), "its certificate is not trusted, or TLS failed: not TLS"),
+    (probe_failures.ResponseTimeout(0.5), "no response within 0.5 s"),
+    (probe_failures.ConnectRefused(), "cannot connect to it: Connection refused"),
+    (probe_failures.HostNotFound(), "cannot connect to it: its host name cannot be resolved"),
+    (probe_failures.ConnectFailed("No route to host"), "cannot connect to it: No route to host"),
+    (probe_failures.ClosedAfterAccept(), "cannot connect to it: it accepts connections and closes them at once"),
+    (probe_failures.TlsHandshakeFailed(), "its certificate is not trusted, or TLS failed: not TLS"),
     (
-        failures.TlsHandshakeFailed("self-signed certificate"),
+        probe_failures.TlsHandshakeFailed("self-signed certificate"),
         "its certificate is not trusted, or TLS failed: self-signed certificate",
     ),
-    (failures.TunnelRejected(407), "the intermediate proxy returned status 407"),
-    (failures.InvalidHttpResponse(), "its response is not HTTP, or its headers are too long"),
-    (failures.ClosedWithoutResponse(), "the connection was closed without a response"),
-    (failures.ConnectionBroken("ClientPayloadError"), "the connection failed (ClientPayloadError)"),
-    (failures.SlowResponse(250.4, 100), "the response took 250 ms, expected less than 100 ms"),
-    (failures.UnexpectedStatus(502, ("2xx", "404")), "got status 502, expected 2xx or 404"),
+    (probe_failures.TunnelRejected(407), "the intermediate proxy returned status 407"),
+    (probe_failures.InvalidHttpResponse(), "its response is not HTTP, or its headers are too long"),
+    (probe_failures.ClosedWithoutResponse(), "the connection was closed without a response"),
+    (probe_failures.ConnectionBroken("ClientPayloadError"), "the connection failed (ClientPayloadError)"),
+    (probe_failures.SlowResponse(250.4, 100), "the response took 250 ms, expected less than 100 ms"),
+    (probe_failures.UnexpectedStatus(502, ("2xx", "404")), "got status 502, expected 2xx or 404"),
     (
-        failures.UnexpectedStatus(302, ("200",), redirect="/login"),
+        probe_failures.UnexpectedStatus(302, ("200",), redirect="/login"),
         'got status 302 and a redirect to "/login", which is not followed, expected 200',
     ),
     (
-        failures.HeaderMismatch("Server", (), ("nginx*", "envoy")),
+        probe_failures.HeaderMismatch("Server", (), ("nginx*", "envoy")),
         "found no such header, expected Server: nginx* or envoy",
     ),
     (
-        failures.HeaderMismatch("Set-Cookie", ("lang=en", "id=1"), ("session=*",)),
+        probe_failures.HeaderMismatch("Set-Cookie", ("lang=en", "id=1"), ("session=*",)),
         'found "lang=en" and "id=1", expected Set-Cookie: session=*',
     ),
-    (failures.TextNotFound("down", "up"), 'found "down", expected "up" in it'),
-    (failures.PatternNotMatched("down", "^up$"), 'found "down", expected a match of "^up$"'),
-    (failures.InvalidJsonBody("<html>"), 'found "<html>", expected JSON'),
-    (failures.JsonPathNotFound("$.up", "{}"), 'found nothing at $.up in "{}"'),
-    (failures.JsonValueMismatch("$.up", "false", "true"), "found false at $.up, expected true"),
-    (failures.UnexpectedExitCode(3, 0, "no orders"), 'got exit code 3 with output "no orders", expected 0'),
-    (failures.CountOutOfRange("readyPods", 1, minimum=2), "found 1 ready pods, expected at least 2"),
-    (failures.CountOutOfRange("unreadyPods", 2, maximum=0), "found 2 pods that are not ready, expected at most 0"),
-    (failures.CountOutOfRange("restarts", 2, maximum=1), "found 2 container restarts, expected at most 1"),
-    (failures.CountOutOfRange("processes", 0, 1, 3), "found 0 matching processes, expected 1 to 3"),
-    (failures.CountOutOfRange("processes", 2, 1, 1), "found 2 matching processes, expected 1"),
-    (failures.FileMissing("/run/ready"), "found no file /run/ready, expected one"),
-    (failures.UnexpectedFile("/run/lock"), "found the file /run/lock, expected none"),
-    (failures.StaleFile(50.2, 10), "found a file that was changed 50 s ago, expected a change within 10 s"),
-    (failures.MetricOutOfRange("inf", "below", 1, '{job="shop"}'), 'found inf for {job="shop"}, expected below 1'),
-    (failures.MetricOutOfRange(0, "equals", 1), "found 0, expected 1"),
+    (probe_failures.TextNotFound("down", "up"), 'found "down", expected "up" in it'),
+    (probe_failures.PatternNotMatched("down", "^up$"), 'found "down", expected a match of "^up$"'),
+    (probe_failures.InvalidJsonBody("<html>"), 'found "<html>", expected JSON'),
+    (probe_failures.JsonPathNotFound("$.up", "{}"), 'found nothing at $.up in "{}"'),
+    (probe_failures.JsonValueMismatch("$.up", "false", "true"), "found false at $.up, expected true"),
+    (probe_failures.UnexpectedExitCode(3, 0, "no orders"), 'got exit code 3 with output "no orders", expected 0'),
+    (probe_failures.CountOutOfRange("readyPods", 1, minimum=2), "found 1 ready pods, expected at least 2"),
     (
-        failures.AlertFiring("Errors", '{severity="page"}'),
+        probe_failures.CountOutOfRange("unreadyPods", 2, maximum=0),
+        "found 2 pods that are not ready, expected at most 0",
+    ),
+    (probe_failures.CountOutOfRange("restarts", 2, maximum=1), "found 2 container restarts, expected at most 1"),
+    (probe_failures.CountOutOfRange("processes", 0, 1, 3), "found 0 matching processes, expected 1 to 3"),
+    (probe_failures.CountOutOfRange("processes", 2, 1, 1), "found 2 matching processes, expected 1"),
+    (probe_failures.FileMissing("/run/ready"), "found no file /run/ready, expected one"),
+    (probe_failures.UnexpectedFile("/run/lock"), "found the file /run/lock, expected none"),
+    (probe_failures.StaleFile(50.2, 10), "found a file that was changed 50 s ago, expected a change within 10 s"),
+    (
+        probe_failures.MetricOutOfRange("inf", "below", 1, '{job="shop"}'),
+        'found inf for {job="shop"}, expected below 1',
+    ),
+    (probe_failures.MetricOutOfRange(0, "equals", 1), "found 0, expected 1"),
+    (
+        probe_failures.AlertFiring("Errors", '{severity="page"}'),
         'found the alert Errors for {severity="page"} firing, expected none',
     ),
     (
-        failures.HealthScoreTooLow(20, 60, "errors -27.78"),
+        probe_failures.HealthScoreTooLow(20, 60, "errors -27.78"),
         "the health score is 20.00, expected at least 60 (errors -27.78)",
     ),
-    (failures.UnexplainedAnomaly("latency_anomaly of latency_p95"), "latency_anomaly of latency_p95"),
-    (failures.MeasurementTimeout(2, "dns"), "no result within 2 s: still resolving its host name"),
-    (failures.UnsupportedProbe(), "this peer's version does not support this type of probe: upgrade it"),
-    (failures.AddressForbidden("7400 is a port of this peer"), "7400 is a port of this peer"),
-    (failures.LocalNetworkError("Too many open files"), "this machine cannot send the request: Too many open files"),
+    (probe_failures.UnexplainedAnomaly("latency_anomaly of latency_p95"), "latency_anomaly of latency_p95"),
+    (probe_failures.MeasurementTimeout(2, "dns"), "no result within 2 s: still resolving its host name"),
+    (probe_failures.UnsupportedProbe(), "this peer's version does not support this type of probe: upgrade it"),
+    (probe_failures.AddressForbidden("7400 is a port of this peer"), "7400 is a port of this peer"),
     (
-        failures.ResolverFailed("Temporary failure in name resolution"),
+        probe_failures.LocalNetworkError("Too many open files"),
+        "this machine cannot send the request: Too many open files",
+    ),
+    (
+        probe_failures.ResolverFailed("Temporary failure in name resolution"),
         "the DNS lookup failed: Temporary failure in name resolution",
     ),
     (
-        failures.CertificatesUnreadable(None, "Permission denied"),
+        probe_failures.CertificatesUnreadable(None, "Permission denied"),
         "cannot read certificates from this machine: Permission denied",
     ),
     (
-        failures.SecretUnavailable("shop", "token", "noDirectory"),
+        probe_failures.SecretUnavailable("shop", "token", "noDirectory"),
         "this peer has no secret token: start the peer with --secrets DIR",
     ),
-    (failures.SecretUnavailable(".", "token", "invalidHost"), "its host name is not valid for secrets"),
+    (probe_failures.SecretUnavailable(".", "token", "invalidHost"), "its host name is not valid for secrets"),
     (
-        failures.SecretUnavailable("shop", "token", "unreadable", "Permission denied"),
+        probe_failures.SecretUnavailable("shop", "token", "unreadable", "Permission denied"),
         "this peer cannot read its secret shop/token: Permission denied",
     ),
     (
-        failures.SecretUnavailable("shop", "token", "malformed"),
+        probe_failures.SecretUnavailable("shop", "token", "malformed"),
         "the secret shop/token is not a single line of visible ASCII characters",
     ),
-    (failures.FileUnreadable("/run/ready", "Permission denied"), "/run/ready cannot be read: Permission denied"),
-    (failures.FileModifiedInFuture(3600), "found a file that was changed 3600 s in the future: the clock was set back"),
-    (failures.HelperFailed("this is not a pod"), "this is not a pod"),
-    (failures.ProbeProcessUnresponsive(), "the probe process did not respond in time"),
-    (failures.ProbeCrashed("KeyError('groups')"), "the probe could not run: KeyError('groups')"),
-    (failures.HealthScoreUnavailable("no request came through its proxies"), "no request came through its proxies"),
+    (probe_failures.FileUnreadable("/run/ready", "Permission denied"), "/run/ready cannot be read: Permission denied"),
     (
-        failures.EvaluationTimeout(50),
+        probe_failures.FileModifiedInFuture(3600),
+        "found a file that was changed 3600 s in the future: the clock was set back",
+    ),
+    (probe_failures.HelperFailed("this is not a pod"), "this is not a pod"),
+    (probe_failures.ProbeProcessUnresponsive(), "the probe process did not respond in time"),
+    (probe_failures.ProbeCrashed("KeyError('groups')"), "the probe could not run: KeyError('groups')"),
+    (
+        probe_failures.HealthScoreUnavailable("no request came through its proxies"),
+        "no request came through its proxies",
+    ),
+    (
+        probe_failures.EvaluationTimeout(50),
         "the response could not be searched within 50 ms of CPU time, "
         "expected a simpler expression or a shorter response",
     ),
     (
-        failures.PatternTooExpensive("only 100 bytes were searched"),
+        probe_failures.PatternTooExpensive("only 100 bytes were searched"),
         "only 100 bytes were searched, expected a simpler expression or a shorter response",
     ),
     (
-        failures.BodyPartlySearched(failures.TextNotFound("down", "up"), 1024),
+        probe_failures.BodyPartlySearched(probe_failures.TextNotFound("down", "up"), 1024),
         'found "down", expected "up" in it, but only the first 1,024 bytes were read',
     ),
-    (failures.JsonBodyTooLarge(1024), "found a body of more than 1,024 bytes, expected a shorter one for jsonPath"),
     (
-        failures.MonitoringUnreachable(failures.ConnectRefused()),
+        probe_failures.JsonBodyTooLarge(1024),
+        "found a body of more than 1,024 bytes, expected a shorter one for jsonPath",
+    ),
+    (
+        probe_failures.MonitoringUnreachable(probe_failures.ConnectRefused()),
         "the monitoring system is unreachable: cannot connect to it: Connection refused",
     ),
-    (failures.MonitoringResponseTooLarge(1024), "the monitoring system returned more than 1,024 bytes, expected fewer"),
     (
-        failures.InvalidMonitoringResponse(502, "<html>"),
+        probe_failures.MonitoringResponseTooLarge(1024),
+        "the monitoring system returned more than 1,024 bytes, expected fewer",
+    ),
+    (
+        probe_failures.InvalidMonitoringResponse(502, "<html>"),
         'found "<html>" (status 502), expected JSON from Prometheus or Alertmanager',
     ),
-    (failures.QueryRejected("parse error"), "the monitoring system returned an error: parse error"),
-    (failures.UnsupportedResultType("matrix"), "the query returned a matrix, expected a scalar or an instant vector"),
+    (probe_failures.QueryRejected("parse error"), "the monitoring system returned an error: parse error"),
     (
-        failures.EmptyQueryResult(),
+        probe_failures.UnsupportedResultType("matrix"),
+        "the query returned a matrix, expected a scalar or an instant vector",
+    ),
+    (
+        probe_failures.EmptyQueryResult(),
         "the query returned no series, expected at least one; add `or vector(0)` to treat that as 0",
     ),
     (
-        failures.NonNumericSample("nan", '{job="shop"}'),
+        probe_failures.NonNumericSample("nan", '{job="shop"}'),
         'the query returned NaN for {job="shop"}, expected a number: it may have divided by zero',
     ),
-    (failures.NonNumericSample("histogram"), "the query returned a histogram, expected numbers"),
+    (probe_failures.NonNumericSample("histogram"), "the query returned a histogram, expected numbers"),
     (
-        failures.AlertRuleMissing(("Errors", "Latency")),
+        probe_failures.AlertRuleMissing(("Errors", "Latency")),
         "the monitoring system has no alert Errors and no Latency, expected the name of a rule",
     ),
     (
-        failures.AlertRuleBroken("Errors", "too many samples"),
+        probe_failures.AlertRuleBroken("Errors", "too many samples"),
         "the monitoring system cannot evaluate the alert Errors: too many samples",
     ),
     (
-        failures.AlertFlapping("Errors", "", 3),
+        probe_failures.AlertFlapping("Errors", "", 3),
         "the alert Errors was pending 3 times: its `for` may hide a service that flaps",
     ),
-    (failures.AlertExpired(), "the alert expired in Alertmanager without being resolved: Prometheus may be down"),
-    (failures.ErrorStatus(503), "status 503"),
-    (failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
-    (failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
-    (failures.StoreRequestFailed(""), "it returned an error"),
-    (failures.StoreTlsFailed(), "TLS failed, see caFile and verify: it does not support TLS"),
-    (failures.SenderOverloaded(), "this machine was too busy to send them in time"),
-    (failures.SenderWithoutLease(), "this node has no lease"),
-    (failures.NothingToVerify(None), "no write was confirmed: none was sent"),
-    (failures.NothingToVerify(failures.ErrorStatus(503)), "no write was confirmed: status 503"),
-    (failures.ReadBackFailed(failures.ResponseTimeout(5)), "they cannot be read: no response within 5 s"),
-    (failures.ReadBackTimeout(), "it took too long to read them"),
-    (failures.RecordsStillAppearing(), "records were still appearing when time ran out"),
+    (probe_failures.AlertExpired(), "the alert expired in Alertmanager without being resolved: Prometheus may be down"),
+    (probe_failures.ErrorStatus(503), "status 503"),
+    (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
+    (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
+    (probe_failures.StoreRequestFailed(""), "it returned an error"),
+    (probe_failures.StoreTlsFailed(), "TLS failed, see caFile and verify: it does not support TLS"),
+    (probe_failures.SenderOverloaded(), "this machine was too busy to send them in time"),
+    (probe_failures.SenderWithoutLease(), "this node has no lease"),
+    (probe_failures.NothingToVerify(None), "no write was confirmed: none was sent"),
+    (probe_failures.NothingToVerify(probe_failures.ErrorStatus(503)), "no write was confirmed: status 503"),
+    (probe_failures.ReadBackFailed(probe_failures.ResponseTimeout(5)), "they cannot be read: no response within 5 s"),
+    (probe_failures.ReadBackTimeout(), "it took too long to read them"),
+    (probe_failures.RecordsStillAppearing(), "records were still appearing when time ran out"),
     (
-        failures.NewestRecordsMissing(4),
+        probe_failures.NewestRecordsMissing(4),
         "ledger.read shows none after #4: they are lost, or its response is paginated; put "
         "{record} in it to read each record separately",
     ),
     (
-        failures.RecordsDisappearing(),
+        probe_failures.RecordsDisappearing(),
         "ledger.read shows fewer and fewer: they are being lost, or its response is paginated; "
         "put {record} in it to read each record separately",
     ),
-    (failures.NoRecordsListed(10), "ledger.read shows none of 10; its response must contain the names of the records"),
-    (failures.TooManyWrites(1000), "only its first 1000 writes were recorded"),
+    (
+        probe_failures.NoRecordsListed(10),
+        "ledger.read shows none of 10; its response must contain the names of the records",
+    ),
+    (probe_failures.TooManyWrites(1000), "only its first 1000 writes were recorded"),
 ]
 EXAMPLES: Final = [failure for failure, _ in SENTENCES]
 
@@ -179,13 +206,13 @@ def test_wording(failure: ProbeFailure, sentence: str) -> None:
 
 
 def test_every_kind_is_in_the_union_and_has_an_example() -> None:
-    kinds = {*failures.ServiceFailure.__subclasses__(), *failures.MeasurementFailure.__subclasses__()}
+    kinds = {*probe_failures.ServiceFailure.__subclasses__(), *probe_failures.MeasurementFailure.__subclasses__()}
     assert kinds == set(get_args(ProbeFailure))
     assert kinds == {type(failure) for failure in EXAMPLES}
 
 
 def test_json_carries_the_code_and_the_facts() -> None:
-    assert to_plain(failures.ResponseTimeout(0.5)) == {"code": "timeout", "timeoutSeconds": 0.5}
+    assert to_plain(probe_failures.ResponseTimeout(0.5)) == {"code": "timeout", "timeoutSeconds": 0.5}
     for failure in EXAMPLES:
         assert to_plain(failure)["code"] == failure.code
         assert msgspec.json.decode(msgspec.json.encode(failure), type=ProbeFailure) == failure

@@ -7,10 +7,10 @@ from typing import get_args
 import pytest
 
 from raftchaos.model.explore.findings import HeaderPropagation, UndecidedReason
-from raftchaos.model.probes.failure_text import describe_failure
 from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack, unpack

@@ -15,7 +15,10 @@ from multidict import CIMultiDict
 from raftchaos import limits
 from raftchaos.address import is_link_local
 from raftchaos.model.probes.base import TextExpected
-from raftchaos.model.probes.failures import (
+from raftchaos.model.probes.http import BodyExpected, HttpExpected
+from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
+from raftchaos.model.probes.prometheus import PrometheusExpected
+from raftchaos.model.state.probe_failures import (
     AlertFiring,
     AlertRuleBroken,
     AlertRuleMissing,
@@ -40,9 +43,6 @@ from raftchaos.model.probes.failures import (
     UnsupportedResultType,
     excerpt,
 )
-from raftchaos.model.probes.http import BodyExpected, HttpExpected
-from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
-from raftchaos.model.probes.prometheus import PrometheusExpected
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.http import check_latency, check_response, number_at

@@ -23,7 +23,7 @@ from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
 from raftchaos.model import probes
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     AddressForbidden,
     ClosedAfterAccept,
     ConnectionBroken,

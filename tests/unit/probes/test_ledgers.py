@@ -17,8 +17,13 @@ from msgspec.structs import replace
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import NewestRecordsMissing, NoRecordsListed, ProbeFailure, RecordsDisappearing
 from raftchaos.model.spec.write_audit import WriteAuditSpec, protocol_of
+from raftchaos.model.state.probe_failures import (
+    NewestRecordsMissing,
+    NoRecordsListed,
+    ProbeFailure,
+    RecordsDisappearing,
+)
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy

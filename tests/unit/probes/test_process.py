@@ -18,7 +18,7 @@ from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import FileUnreadable, HelperFailed, SecretUnavailable
+from raftchaos.model.state.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import ProbeResult

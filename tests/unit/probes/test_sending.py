@@ -17,7 +17,7 @@ from aiohttp import web
 
 from raftchaos import limits
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import (
+from raftchaos.model.state.probe_failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ConnectFailed,

@@ -16,7 +16,7 @@ from raftchaos.core.fsm.task_history import (
 from raftchaos.core.stats.traffic_bucket import REQUEST, PendingRequests, TrafficBucket
 from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.probes.failures import UnexpectedStatus
+from raftchaos.model.state.probe_failures import UnexpectedStatus
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.report.text import phase_cells
 from tests.support.probe_results import RESOLVER_DOWN

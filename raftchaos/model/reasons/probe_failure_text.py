@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, assert_never
 
-from raftchaos.model.probes import failures
-from raftchaos.model.probes.failures import PendingOperation, ProbeFailure, truncate_text
+from raftchaos.model.state import probe_failures
+from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, truncate_text
 
 _SIMPLIFY: Final = "expected a simpler expression or a shorter response"
 _PAGINATED: Final = "its response is paginated; put {record} in it to read each record separately"
@@ -39,165 +39,165 @@ def describe_failure(failure: ProbeFailure) -> str:
 
 def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat case for each kind
     match failure:
-        case failures.ResponseTimeout():
+        case probe_failures.ResponseTimeout():
             return f"no response within {failure.timeout_seconds:g} s"
-        case failures.ConnectRefused():
+        case probe_failures.ConnectRefused():
             return "cannot connect to it: Connection refused"
-        case failures.HostNotFound():
+        case probe_failures.HostNotFound():
             return "cannot connect to it: its host name cannot be resolved"
-        case failures.ConnectFailed():
+        case probe_failures.ConnectFailed():
             return f"cannot connect to it: {failure.error}"
-        case failures.ClosedAfterAccept():
+        case probe_failures.ClosedAfterAccept():
             return "cannot connect to it: it accepts connections and closes them at once"
-        case failures.TlsHandshakeFailed():
+        case probe_failures.TlsHandshakeFailed():
             return f"its certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
-        case failures.TunnelRejected():
+        case probe_failures.TunnelRejected():
             return f"the intermediate proxy returned status {failure.status}"
-        case failures.InvalidHttpResponse():
+        case probe_failures.InvalidHttpResponse():
             return "its response is not HTTP, or its headers are too long"
-        case failures.ClosedWithoutResponse():
+        case probe_failures.ClosedWithoutResponse():
             return "the connection was closed without a response"
-        case failures.ConnectionBroken():
+        case probe_failures.ConnectionBroken():
             return f"the connection failed ({failure.error_type})"
-        case failures.SlowResponse():
+        case probe_failures.SlowResponse():
             return f"the response took {failure.elapsed_ms:.0f} ms, expected less than {failure.limit_ms:g} ms"
-        case failures.UnexpectedStatus():
+        case probe_failures.UnexpectedStatus():
             return _describe_status(failure)
-        case failures.HeaderMismatch():
+        case probe_failures.HeaderMismatch():
             actual = " and ".join(f'"{value}"' for value in failure.actual) or "no such header"
             return f"found {actual}, expected {failure.name}: {' or '.join(failure.expected)}"
-        case failures.TextNotFound():
+        case probe_failures.TextNotFound():
             return f'found "{failure.actual}", expected "{failure.expected}" in it'
-        case failures.PatternNotMatched():
+        case probe_failures.PatternNotMatched():
             return f'found "{failure.actual}", expected a match of "{failure.pattern}"'
-        case failures.InvalidJsonBody():
+        case probe_failures.InvalidJsonBody():
             return f'found "{failure.body}", expected JSON'
-        case failures.JsonPathNotFound():
+        case probe_failures.JsonPathNotFound():
             return f'found nothing at {failure.path} in "{failure.body}"'
-        case failures.JsonValueMismatch():
+        case probe_failures.JsonValueMismatch():
             return f"found {failure.actual} at {failure.path}, expected {failure.expected}"
-        case failures.UnexpectedExitCode():
+        case probe_failures.UnexpectedExitCode():
             return f'got exit code {failure.actual} with output "{failure.output}", expected {failure.expected}'
-        case failures.CountOutOfRange():
+        case probe_failures.CountOutOfRange():
             return f"found {failure.actual} {_COUNTED_SUBJECTS[failure.subject]}, expected {_describe_range(failure)}"
-        case failures.FileMissing():
+        case probe_failures.FileMissing():
             return f"found no file {failure.path}, expected one"
-        case failures.UnexpectedFile():
+        case probe_failures.UnexpectedFile():
             return f"found the file {failure.path}, expected none"
-        case failures.StaleFile():
+        case probe_failures.StaleFile():
             return (
                 f"found a file that was changed {failure.age_seconds:.0f} s ago, "
                 f"expected a change within {failure.limit_seconds:g} s"
             )
-        case failures.MetricOutOfRange():
+        case probe_failures.MetricOutOfRange():
             return _describe_metric(failure)
-        case failures.AlertFiring():
+        case probe_failures.AlertFiring():
             return f"found the alert {failure.name}{_label_suffix(failure.labels)} firing, expected none"
-        case failures.HealthScoreTooLow():
+        case probe_failures.HealthScoreTooLow():
             return _describe_health(failure)
-        case failures.UnexplainedAnomaly():
+        case probe_failures.UnexplainedAnomaly():
             return failure.summary
-        case failures.MeasurementTimeout():
+        case probe_failures.MeasurementTimeout():
             return f"no result within {failure.timeout_seconds:g} s: {_PENDING_OPERATIONS[failure.waiting_for]}"
-        case failures.UnsupportedProbe():
+        case probe_failures.UnsupportedProbe():
             return "this peer's version does not support this type of probe: upgrade it"
-        case failures.AddressForbidden() | failures.HealthScoreUnavailable():
+        case probe_failures.AddressForbidden() | probe_failures.HealthScoreUnavailable():
             return failure.reason
-        case failures.LocalNetworkError():
+        case probe_failures.LocalNetworkError():
             return f"this machine cannot send the request: {failure.error}"
-        case failures.ResolverFailed():
+        case probe_failures.ResolverFailed():
             return f"the DNS lookup failed: {failure.error}"
-        case failures.CertificatesUnreadable():
+        case probe_failures.CertificatesUnreadable():
             return f"cannot read certificates from {failure.path or 'this machine'}: {failure.error}"
-        case failures.SecretUnavailable():
+        case probe_failures.SecretUnavailable():
             return _describe_secret(failure)
-        case failures.FileUnreadable():
+        case probe_failures.FileUnreadable():
             return f"{failure.path} cannot be read: {failure.error}"
-        case failures.FileModifiedInFuture():
+        case probe_failures.FileModifiedInFuture():
             return f"found a file that was changed {failure.ahead_seconds:.0f} s in the future: the clock was set back"
-        case failures.HelperFailed():
+        case probe_failures.HelperFailed():
             return failure.error
-        case failures.ProbeProcessUnresponsive():
+        case probe_failures.ProbeProcessUnresponsive():
             return "the probe process did not respond in time"
-        case failures.ProbeCrashed():
+        case probe_failures.ProbeCrashed():
             return f"the probe could not run: {failure.error}"
-        case failures.EvaluationTimeout():
+        case probe_failures.EvaluationTimeout():
             return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY}"
-        case failures.PatternTooExpensive():
+        case probe_failures.PatternTooExpensive():
             return f"{failure.error}, {_SIMPLIFY}"
-        case failures.BodyPartlySearched():
+        case probe_failures.BodyPartlySearched():
             return f"{_describe(failure.mismatch)}, but only the first {failure.limit_bytes:,} bytes were read"
-        case failures.JsonBodyTooLarge():
+        case probe_failures.JsonBodyTooLarge():
             return f"found a body of more than {failure.limit_bytes:,} bytes, expected a shorter one for jsonPath"
-        case failures.MonitoringUnreachable():
+        case probe_failures.MonitoringUnreachable():
             return f"the monitoring system is unreachable: {_describe(failure.cause)}"
-        case failures.MonitoringResponseTooLarge():
+        case probe_failures.MonitoringResponseTooLarge():
             return f"the monitoring system returned more than {failure.limit_bytes:,} bytes, expected fewer"
-        case failures.InvalidMonitoringResponse():
+        case probe_failures.InvalidMonitoringResponse():
             return f'found "{failure.body}" (status {failure.status}), expected JSON from Prometheus or Alertmanager'
-        case failures.QueryRejected():
+        case probe_failures.QueryRejected():
             return f"the monitoring system returned an error: {failure.error}"
-        case failures.UnsupportedResultType():
+        case probe_failures.UnsupportedResultType():
             return f"the query returned a {failure.result_type}, expected a scalar or an instant vector"
-        case failures.EmptyQueryResult():
+        case probe_failures.EmptyQueryResult():
             return "the query returned no series, expected at least one; add `or vector(0)` to treat that as 0"
-        case failures.NonNumericSample(sample="histogram"):
+        case probe_failures.NonNumericSample(sample="histogram"):
             return f"the query returned a histogram{_label_suffix(failure.labels)}, expected numbers"
-        case failures.NonNumericSample():
+        case probe_failures.NonNumericSample():
             return (
                 f"the query returned NaN{_label_suffix(failure.labels)}, expected a number: it may have divided by zero"
             )
-        case failures.AlertRuleMissing():
+        case probe_failures.AlertRuleMissing():
             return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected the name of a rule"
-        case failures.AlertRuleBroken():
+        case probe_failures.AlertRuleBroken():
             return f"the monitoring system cannot evaluate the alert {failure.name}: {failure.error}"
-        case failures.AlertFlapping():
+        case probe_failures.AlertFlapping():
             return (
                 f"the alert {failure.name}{_label_suffix(failure.labels)} was pending {failure.times_pending} times: "
                 "its `for` may hide a service that flaps"
             )
-        case failures.AlertExpired():
+        case probe_failures.AlertExpired():
             return "the alert expired in Alertmanager without being resolved: Prometheus may be down"
-        case failures.ErrorStatus():
+        case probe_failures.ErrorStatus():
             return f"status {failure.status}"
-        case failures.TooManyOpenRequests():
+        case probe_failures.TooManyOpenRequests():
             return f"not sent, because {failure.limit} other requests are waiting for a response"
-        case failures.StoreRequestFailed():
+        case probe_failures.StoreRequestFailed():
             return failure.error or "it returned an error"
-        case failures.StoreTlsFailed():
+        case probe_failures.StoreTlsFailed():
             return f"TLS failed, see caFile and verify: {failure.verify_error or 'it does not support TLS'}"
-        case failures.SenderOverloaded():
+        case probe_failures.SenderOverloaded():
             return "this machine was too busy to send them in time"
-        case failures.SenderWithoutLease():
+        case probe_failures.SenderWithoutLease():
             return "this node has no lease"
-        case failures.NothingToVerify():
+        case probe_failures.NothingToVerify():
             return f"no write was confirmed: {_describe(failure.cause) if failure.cause else 'none was sent'}"
-        case failures.ReadBackFailed():
+        case probe_failures.ReadBackFailed():
             return f"they cannot be read: {_describe(failure.cause)}"
-        case failures.ReadBackTimeout():
+        case probe_failures.ReadBackTimeout():
             return "it took too long to read them"
-        case failures.RecordsStillAppearing():
+        case probe_failures.RecordsStillAppearing():
             return "records were still appearing when time ran out"
-        case failures.NewestRecordsMissing():
+        case probe_failures.NewestRecordsMissing():
             return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATED}"
-        case failures.RecordsDisappearing():
+        case probe_failures.RecordsDisappearing():
             return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATED}"
-        case failures.NoRecordsListed():
+        case probe_failures.NoRecordsListed():
             return f"ledger.read shows none of {failure.confirmed}; its response must contain the names of the records"
-        case failures.TooManyWrites():
+        case probe_failures.TooManyWrites():
             return f"only its first {failure.limit} writes were recorded"
         case _:
             assert_never(failure)
 
 
-def _describe_status(failure: failures.UnexpectedStatus) -> str:
+def _describe_status(failure: probe_failures.UnexpectedStatus) -> str:
     actual = f"status {failure.actual}"
     if failure.redirect is not None:
         actual += f' and a redirect to "{failure.redirect}", which is not followed'
     return f"got {actual}, expected {' or '.join(failure.expected)}"
 
 
-def _describe_range(failure: failures.CountOutOfRange) -> str:
+def _describe_range(failure: probe_failures.CountOutOfRange) -> str:
     if failure.maximum is None:
         return f"at least {failure.minimum}"
     if failure.minimum is None:
@@ -207,19 +207,19 @@ def _describe_range(failure: failures.CountOutOfRange) -> str:
     return f"{failure.minimum} to {failure.maximum}"
 
 
-def _describe_metric(failure: failures.MetricOutOfRange) -> str:
+def _describe_metric(failure: probe_failures.MetricOutOfRange) -> str:
     expected = f"{failure.bound:g}"
     if failure.comparison != "equals":
         expected = f"{failure.comparison} {expected}"
     return f"found {float(failure.actual):g}{_label_suffix(failure.labels)}, expected {expected}"
 
 
-def _describe_health(failure: failures.HealthScoreTooLow) -> str:
+def _describe_health(failure: probe_failures.HealthScoreTooLow) -> str:
     sentence = f"the health score is {failure.score:.2f}, expected at least {failure.minimum:g}"
     return f"{sentence} ({failure.factors})" if failure.factors else sentence
 
 
-def _describe_secret(failure: failures.SecretUnavailable) -> str:
+def _describe_secret(failure: probe_failures.SecretUnavailable) -> str:
     match failure.problem:
         case "noDirectory":
             return f"this peer has no secret {failure.name}: start the peer with --secrets DIR"
