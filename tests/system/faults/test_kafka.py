@@ -70,7 +70,7 @@ def both_ways(
     brokers: MockKafkaCluster, proxy: Proxy, api: int, error: str, **more: Any
 ) -> list[AbstractContextManager[Any]]:
     """The true error, and the fault."""
-    code = fault("kafka_error", error=error).code  # type: ignore[attr-defined]
+    code = fault("kafka_error", error=error).error_code  # type: ignore[attr-defined]
     return [brokers.refusing(api, code), proxy.kafka_error(error=error, **more)]
 
 

@@ -40,7 +40,7 @@ MARGIN = 3.0
 
 def helpers_of(peer: PeerProcess) -> list[psutil.Process]:
     """The processes that bear its loads."""
-    return [child for child in peer.children() if "faults.resources.helper" in " ".join(command_line_of(child))]
+    return [child for child in peer.children() if "faults.stress.worker" in " ".join(command_line_of(child))]
 
 
 class Victims:

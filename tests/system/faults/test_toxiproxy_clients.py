@@ -133,7 +133,7 @@ def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
 
     with connect(port) as sock:
         ask(sock)
-        with proxy.is_down():
+        with proxy.down():
             assert hangs_up(sock)
             assert refuses(port)
             assert client.get_proxy("mysql_master").enabled is False

@@ -258,8 +258,8 @@ class Unlucky(PeerProcess):
         folder.mkdir(exist_ok=True)
         folder.chmod(0o777)
         program = (
-            "import pathlib; from raftchaos.identity import local; from raftchaos.cli.main import main; "
-            f"local._folders = lambda: [pathlib.Path({str(folder)!r})]; main()"
+            "import pathlib; from raftchaos.identity import unix_socket; from raftchaos.cli.main import main; "
+            f"unix_socket._candidate_directories = lambda: [pathlib.Path({str(folder)!r})]; main()"
         )
         return [words[0], "-c", program, *words[3:]]
 

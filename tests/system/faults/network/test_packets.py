@@ -131,10 +131,10 @@ async def test_the_names_of_hosts_are_looked_up_again(hosts: TwoHosts, tmp_path:
 DRIVER = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 order = json.loads(sys.argv[1])
 async def main():
-    fault = OneFault(order["name"], {"hosts": "moving.test", "namespace": order["namespace"]}, Path(order["data"]))
+    fault = FaultDriver(order["name"], {"hosts": "moving.test", "namespace": order["namespace"]}, Path(order["data"]))
     await fault.inject()
     print("on", flush=True)
     await asyncio.to_thread(sys.stdin.readline)

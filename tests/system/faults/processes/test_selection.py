@@ -100,8 +100,8 @@ UNPRIVILEGED = """
 import os, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.support.host.fault_driver import OneFault
-fault = OneFault(sys.argv[1], {"commandLine": sys.stdin.read()}, Path("/tmp"))
+from tests.support.host.fault_driver import FaultDriver
+fault = FaultDriver(sys.argv[1], {"commandLine": sys.stdin.read()}, Path("/tmp"))
 os.setgid(65534); os.setuid(65534)
 try:
     fault.resolve()
@@ -113,7 +113,7 @@ except Refused as error:
 WRAPPED = """
 import subprocess, time
 from pathlib import Path
-from raftchaos.faults.process.procfs import first_of
+from raftchaos.faults.process.procfs import oldest_pid
 
 started = []
 for last in "500", "100":
@@ -121,7 +121,7 @@ for last in "500", "100":
     started.append(subprocess.Popen(["sleep", "60"]).pid)
     time.sleep(0.02)  # the kernel counts starts by hundredths of a second
 assert started == [501, 101], started
-print(first_of(reversed(started)))
+print(oldest_pid(reversed(started)))
 """
 
 

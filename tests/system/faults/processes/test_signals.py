@@ -41,7 +41,7 @@ async def test_another_process_with_the_number_is_not_killed(stage: TargetProces
     fault = FaultDriver("process_kill", {"commandLine": f"*{stage.word} first"}, tmp_path)
     fault.targets = fault.resolve()
     fault.fault.undo_steps("k", fault.targets[0])
-    fault.fault._starts["task/1/0/here/1#0", target_name(second)] = 1  # type: ignore[attr-defined]
+    fault.fault._start_ticks["task/1/0/here/1#0", target_name(second)] = 1  # type: ignore[attr-defined]
     fault.targets = (target_name(second),)
     await fault.again()
     assert await fault.revert() == {"signalled": 0, "touched": 0}

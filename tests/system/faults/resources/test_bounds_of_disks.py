@@ -162,11 +162,11 @@ SEES = """
 import subprocess, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 path = sys.argv[1]
 sys.stdin.readline()
 try:
-    OneFault("disk_fill", {"path": path}, Path(sys.argv[2])).resolve()
+    FaultDriver("disk_fill", {"path": path}, Path(sys.argv[2])).resolve()
 except Refused as error:
     print(error, flush=True)
 """

@@ -26,8 +26,8 @@ LIMITS = {
 }
 SAYS = """
 import json
-from raftchaos.faults.stress import host_memory, host_room
-print(json.dumps([host_memory.total(), host_room.processes(), host_room.cpus()]))
+from raftchaos.faults.stress import headroom
+print(json.dumps([headroom.total_memory(), headroom.process_headroom(), headroom.cpu_headroom()]))
 """
 ENTER = 'echo 0 > "$0"/cgroup.procs && exec "$@"'
 Limited = Callable[..., Path]
@@ -88,16 +88,16 @@ def test_a_container_has_its_own_group_in_place_of_the_root(limited: Limited, na
 HOLDS = """
 import asyncio, json, sys
 from pathlib import Path
-from raftchaos.faults.stress import host_memory
-from tests.support.host.fault_driver import OneFault
+from raftchaos.faults.stress import headroom
+from tests.support.host.fault_driver import FaultDriver
 
 async def hold():
-    fault = OneFault("memory_pressure", {"percent": 100}, Path(sys.argv[1]))
+    fault = FaultDriver("memory_pressure", {"percent": 100}, Path(sys.argv[1]))
     await fault.inject()
-    while host_memory.room() > 40 << 20:
+    while headroom.memory_headroom() > 40 << 20:
         await asyncio.sleep(0.05)
     await asyncio.sleep(0.5)
-    left = host_memory.available()
+    left = headroom.available_memory()
     return left, await fault.revert()
 
 print(json.dumps(asyncio.run(hold())))
@@ -116,10 +116,10 @@ def test_all_memory_of_a_group_leaves_its_floor(limited: Limited, below: tuple[s
 
 FILLS = """
 import json
-from raftchaos.faults.stress import host_memory
-from raftchaos.faults.stress.stressors.memory import MemoryLoad
+from raftchaos.faults.stress import headroom
+from raftchaos.faults.stress.stressors.memory import MemoryStressor
 room = 60 << 20
-load = MemoryLoad({"bytes": 1 << 30, "asked": room, "floor": host_memory.available() - room})
+load = MemoryStressor({"bytes": 1 << 30, "asked": room, "floor": headroom.available_memory() - room})
 load.start()
 while not load.work():
     pass
@@ -137,11 +137,11 @@ TRIES = """
 import json, sys
 from pathlib import Path
 from raftchaos.errors import Refused
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 said = []
 for workers in (2, 90):
     try:
-        said.append(OneFault("cpu_load", {"workers": workers}, Path(sys.argv[1])).resolve())
+        said.append(FaultDriver("cpu_load", {"workers": workers}, Path(sys.argv[1])).resolve())
     except Refused as error:
         said.append(str(error))
 print(json.dumps(said))
@@ -157,14 +157,14 @@ def test_a_load_leaves_processes_to_the_peer(limited: Limited, tmp_path: Path) -
 BURNS = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 
 def periods():
     found = dict(line.split() for line in Path(sys.argv[2], "cpu.stat").read_text().splitlines())
     return int(found["nr_periods"]), int(found["nr_throttled"])
 
 async def burn():
-    fault = OneFault("cpu_load", {"workers": 4}, Path(sys.argv[1]))
+    fault = FaultDriver("cpu_load", {"workers": 4}, Path(sys.argv[1]))
     await fault.inject()
     await asyncio.sleep(1)
     before = periods()

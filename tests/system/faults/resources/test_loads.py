@@ -135,9 +135,9 @@ async def test_the_reaper_ends_a_load_by_its_plan_and_counts_the_same(make: Stre
 MAIN = """
 import asyncio, json, sys
 from pathlib import Path
-from tests.support.host.fault_driver import OneFault
+from tests.support.host.fault_driver import FaultDriver
 async def main():
-    fault = OneFault("cpu_load", {"workers": 2}, Path(sys.argv[1]))
+    fault = FaultDriver("cpu_load", {"workers": 2}, Path(sys.argv[1]))
     await fault.inject()
     print(json.dumps(fault.plan[0]), flush=True)
     await asyncio.sleep(60)
