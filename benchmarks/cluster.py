@@ -43,7 +43,7 @@ Rounds = dict[str, list[dict[str, float]]]
 
 def processes(cluster: Cluster) -> list[psutil.Process]:
     """The main processes of all peers."""
-    return [psutil.Process(peer.pid) for peer in cluster.is_valid()]
+    return [psutil.Process(peer.pid) for peer in cluster.running()]
 
 
 def through_the_api(peer: PeerProcess) -> Target:
@@ -113,12 +113,12 @@ def usage(peer: PeerProcess) -> dict[str, dict[str, float]]:
 
 def idle(cluster: Cluster) -> dict[str, dict[str, dict[str, float]]]:
     """Percent of one core and resident MiB of every process while nothing happens."""
-    before = {peer.name: usage(peer) for peer in cluster.is_valid()}
+    before = {peer.name: usage(peer) for peer in cluster.running()}
     began = time.perf_counter()
     time.sleep(IDLE_SECONDS)
     passed = time.perf_counter() - began
     result = {}
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         after = usage(peer)
         result[peer.name + (" (leader)" if peer is cluster.leader() else "")] = {
             kind: {

@@ -129,7 +129,7 @@ def cpu(peer: PeerProcess) -> float:
 async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, float]:
     """Everything at the present size."""
     leader = await asyncio.to_thread(cluster.leader)
-    voter = next(peer for peer in cluster.is_valid() if peer is not leader)
+    voter = next(peer for peer in cluster.running() if peer is not leader)
     await asyncio.sleep(1)
     await crowd.spread()
     before = cpu(leader), cpu(voter)
@@ -162,7 +162,7 @@ async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, 
 async def run(cluster: Cluster, sizes: list[int], seconds: float) -> list[dict[str, float]]:
     """Measure every size in one growing cluster."""
     found = []
-    address = f"127.0.0.1:{cluster.is_valid()[0].api}"
+    address = f"127.0.0.1:{cluster.running()[0].api}"
     async with Client([address], credentials=Credentials(insecure=True)) as client, asyncio.TaskGroup() as group:
         crowd = Crowd(cluster.root, client, group)
         try:
@@ -191,7 +191,7 @@ def main() -> None:
         try:
             with contextlib.chdir(options.voters_of):  # `python -m` takes the code of the folder in which it starts
                 cluster.start(3)
-            for pid in (os.getpid(), *(peer.pid for peer in cluster.is_valid())):
+            for pid in (os.getpid(), *(peer.pid for peer in cluster.running())):
                 weigh(pid, FIRST)
             found = uvloop.run(run(cluster, options.observers, options.seconds))
         finally:

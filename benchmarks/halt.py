@@ -151,7 +151,7 @@ def _kill_all(node: Node) -> None:
 
 
 def _kill_the_majority(cluster: Cluster, node: Node) -> None:
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         if peer is not node.peer:
             peer.kill()
 

@@ -65,6 +65,6 @@ async def beside_raft(service: int, connections: int, seconds: float) -> dict[st
         try:
             await asyncio.to_thread(cluster.start, PEERS, proxies)
             leader = await asyncio.to_thread(cluster.leader)
-            return await _measure([each.api for each in cluster.is_valid()], ports[leader.name], connections, seconds)
+            return await _measure([each.api for each in cluster.running()], ports[leader.name], connections, seconds)
         finally:
             await asyncio.to_thread(cluster.end)

@@ -51,7 +51,7 @@ _SOCKET = re.compile(r"(\w+):(\d+)(?:\s|$)")
 
 def kinds(cluster: Cluster) -> dict[str, dict[str, psutil.Process]]:
     """The processes of every peer by their kind."""
-    names = {str(peer.data): peer.name for peer in cluster.is_valid()}
+    names = {str(peer.data): peer.name for peer in cluster.running()}
     found: dict[str, dict[str, psutil.Process]] = collections.defaultdict(dict)
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error):
@@ -64,7 +64,7 @@ def kinds(cluster: Cluster) -> dict[str, dict[str, psutil.Process]]:
 
 def sockets(cluster: Cluster) -> dict[str, collections.Counter[str]]:
     """What each peer's Raft connections have carried so far: bytes and segments with data, sent and received."""
-    ports, pids = {peer.raft for peer in cluster.is_valid()}, {peer.pid: peer.name for peer in cluster.is_valid()}
+    ports, pids = {peer.raft for peer in cluster.running()}, {peer.pid: peer.name for peer in cluster.is_valid()}
     text = subprocess.run(["ss", "-tinpH", "state", "established"], capture_output=True, text=True, check=True).stdout
     found: dict[str, collections.Counter[str]] = collections.defaultdict(collections.Counter)
     for head, counters in _pairs(text.splitlines()):

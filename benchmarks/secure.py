@@ -64,7 +64,7 @@ def commits(peer: PeerProcess) -> list[float]:
 def failover(cluster: Cluster) -> float:
     """Milliseconds from SIGKILL of the leader to the first write that another peer takes."""
     leader = cluster.leader()
-    other = next(peer for peer in cluster.is_valid() if peer is not leader)
+    other = next(peer for peer in cluster.running() if peer is not leader)
     began = time.perf_counter()
     leader.kill()
     while True:
@@ -86,7 +86,7 @@ def compare(rounds: int) -> dict[str, dict[str, float]]:
         for number in range(rounds):
             order = list(made.items())[:: 1 if number % 2 else -1]  # what one leaves to do must not burden the other
             for way, cluster in order:
-                leader, processes = cluster.leader(), [psutil.Process(peer.pid) for peer in cluster.is_valid()]
+                leader, processes = cluster.leader(), [psutil.Process(peer.pid) for peer in cluster.running()]
                 before = cpu(processes)
                 writes[way] += commits(leader)
                 spent[way] += cpu(processes) - before

@@ -39,7 +39,7 @@ def asked(cluster: Cluster, flight: int, seconds: int) -> Figures:
     target = Target(f"http://127.0.0.1:{leader.api}/api/v1/nodes/node-1/undrain", b"{}")
     leading, following = (
         [psutil.Process(leader.pid)],
-        [psutil.Process(peer.pid) for peer in cluster.is_valid() if peer is not leader],
+        [psutil.Process(peer.pid) for peer in cluster.running() if peer is not leader],
     )
     before = cpu(leading), cpu(following)
     figures = load(target, flight, seconds, leading + following)
@@ -73,7 +73,7 @@ def main() -> None:
                 stack.callback(cluster.end)
                 with contextlib.chdir(build):  # `python -m` takes the code of the folder in which it starts
                     cluster.start(3)
-                for peer in cluster.is_valid():
+                for peer in cluster.running():
                     weigh(peer.pid, FIRST)
                 everybody[name] = lambda cluster=cluster: asked(cluster, options.flight, options.seconds)
         if found():

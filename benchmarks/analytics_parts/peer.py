@@ -48,9 +48,9 @@ def main(arguments: list[str]) -> None:
             storage.save(recorded(number), data)
         try:
             cluster.start(PEERS)
-            for peer in cluster.is_valid():  # the first question starts the analyst, which reads the recording
+            for peer in cluster.running():  # the first question starts the analyst, which reads the recording
                 wait_until(lambda peer=peer: peer.get("/api/v1/analytics/metrics", 25)["metrics"], 60, "it is read")
-            result = asyncio.run(measured(cluster.is_valid(), chosen.seconds))
+            result = asyncio.run(measured(cluster.running(), chosen.seconds))
         finally:
             cluster.end()
     result["machine"] = machine()

@@ -261,14 +261,14 @@ class Cluster:
     def __getitem__(self, name: str) -> PeerProcess:
         return self.peers[name]
 
-    def is_valid(self) -> list[PeerProcess]:
+    def running(self) -> list[PeerProcess]:
         return [peer for peer in self.peers.values() if peer.process is not None and peer.process.poll() is None]
 
     def wait_ready(self, seconds: float = 60) -> None:
         """Wait until every running peer is ready and sees all running peers as active."""
 
         def all_ready() -> bool:
-            peers = self.is_valid()
+            peers = self.running()
             if not all(peer.ready() for peer in peers):
                 return False
             for peer in peers:
@@ -287,7 +287,7 @@ class Cluster:
         """Wait until the running peers, or those in `among`, agree on one of them as leader, and return it."""
 
         def agreed_leader() -> PeerProcess | None:
-            peers = among or self.is_valid()
+            peers = among or self.running()
             leader_names = set()
             for peer in peers:
                 leader_names.add(peer.status()["leader"])
@@ -305,7 +305,7 @@ class Cluster:
 
         The timeout is long because a peer takes longer for its first document.
         """
-        recipient = peer or self.is_valid()[0]
+        recipient = peer or self.running()[0]
         return str(recipient.post("/api/v1/tasks", {"document": document, **more}, timeout=60)["id"])
 
     def wait_task(self, task: str, seconds: float, peer: PeerProcess | None = None) -> dict[str, Any]:
@@ -313,7 +313,7 @@ class Cluster:
         final_statuses = {"completed", "failed", "aborted", "cancelled", "halted", "revertFailed"}
 
         def task_if_ended() -> dict[str, Any] | None:
-            view: dict[str, Any] = (peer or self.is_valid()[0]).get(f"/api/v1/tasks/{task}")
+            view: dict[str, Any] = (peer or self.running()[0]).get(f"/api/v1/tasks/{task}")
             return view if view["status"] in final_statuses else None
 
         ended_task: dict[str, Any] = wait_until(task_if_ended, seconds, f"task {task} ended", 0.1)

@@ -82,7 +82,7 @@ def start_fault_task(cluster: Cluster, name: str, parameters: dict[str, Any], se
     document["metadata"] = {"name": name.replace("_", "-")}
 
     def statuses_if_started(task: str) -> list[str]:
-        view = cluster.is_valid()[0].get(f"/api/v1/tasks/{task}")
+        view = cluster.running()[0].get(f"/api/v1/tasks/{task}")
         statuses = [run["status"] for run in view["steps"][0]["runs"]]
         return [] if {"planned", "granted"}.intersection(statuses) else statuses
 

@@ -156,7 +156,7 @@ def test_none_starts_with_more_than_this_machine_may_have_unasked(laptop: Laptop
 def test_none_takes_the_place_of_one_that_was_killed(laptop: Laptop) -> None:
     del laptop.settings["listen"], laptop.settings["raft-listen"]
     laptop.write()
-    tidy = "from raftchaos.identity import unix_socket as s; s.remove_stale_socket(s.DEFAULT_API)"
+    tidy = "from raftchaos.identity import unix_socket; unix_socket.remove_stale_socket(unix_socket.DEFAULT_API)"
     script = f"""
         ip link set lo up
         kill -9 $({RUN} --dry-run 2>&1 | grep -o "kill [0-9]*" | cut -d " " -f 2)

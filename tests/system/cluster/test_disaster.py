@@ -115,7 +115,7 @@ def _failed(peer: PeerProcess, name: str) -> bool:
 def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
     shop.start(3)
     leader = cluster.leader()
-    follower = next(peer for peer in cluster.is_valid() if peer is not leader)
+    follower = next(peer for peer in cluster.running() if peer is not leader)
     task = experiment(cluster, leader)
     long = cluster.submit(orchestration("parallel", [outage("long", 300)]), leader)
     wait_until(lambda: leader.get(f"/api/v1/tasks/{long}")["status"] == "running", 10, "the long task runs")
@@ -189,7 +189,7 @@ def test_a_peer_whose_disk_is_nearly_full_is_degraded_and_one_whose_disk_is_full
     with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
         while True:
             file.write(bytes(64))
-    ids = [_submit(other, number) for number in range(200) if peer in cluster.is_valid()]
+    ids = [_submit(other, number) for number in range(200) if peer in cluster.running()]
     assert peer.wait_exit() == 5, peer.output()
     said = peer.output()
     assert f"{peer.data}" in said

@@ -30,7 +30,7 @@ class Trial:
     def __init__(self, cluster: Cluster, plugin: Path) -> None:
         self.cluster, self.plugin = cluster, plugin
         self.leader = cluster.leader()
-        others = [peer for peer in cluster.is_valid() if peer is not self.leader]
+        others = [peer for peer in cluster.running() if peer is not self.leader]
         self.one, self.both = others[0], {"names": [peer.name for peer in others]}
         (plugin / "started").write_text("")
 
@@ -109,7 +109,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def trial(shared: Cluster) -> Trial:
     """All three are there, whatever the last test has left."""
     for peer in shared.peers.values():
-        if peer not in shared.is_valid():
+        if peer not in shared.running():
             peer.start(extra=shared.extra)
     shared.wait_ready()
     return Trial(shared, shared.root / "plugins" / "counted")

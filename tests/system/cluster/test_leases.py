@@ -25,7 +25,7 @@ def fault_on(shop: Shop, name: str) -> bool:
 
 
 def frozen_peer_reverts(cluster: Cluster, shop: Shop, victim: PeerProcess) -> None:
-    others = [peer for peer in cluster.is_valid() if peer is not victim]
+    others = [peer for peer in cluster.running() if peer is not victim]
     task = cluster.submit(orchestration("parallel", [outage("one", 25, continueOnFailure=True)]), others[0])
     for name in shop.ports:
         wait_until(lambda name=name: fault_on(shop, name), 15, f"the fault is on at {name}")
@@ -56,13 +56,13 @@ def test_a_frozen_leader_reverts_its_fault_and_is_replaced(cluster: Cluster, sho
 def test_a_frozen_follower_reverts_its_fault(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    frozen_peer_reverts(cluster, shop, next(peer for peer in cluster.is_valid() if peer is not leader))
+    frozen_peer_reverts(cluster, shop, next(peer for peer in cluster.running() if peer is not leader))
 
 
 def test_a_killed_main_is_cleaned_up_after(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    victim = next(peer for peer in cluster.is_valid() if peer is not leader)
+    victim = next(peer for peer in cluster.running() if peer is not leader)
     cluster.submit(orchestration("parallel", [outage("one", 25, continueOnFailure=True)]), leader)
     wait_until(lambda: fault_on(shop, victim.name), 15, "the fault is on")
     victim.kill()
@@ -72,7 +72,7 @@ def test_a_killed_main_is_cleaned_up_after(cluster: Cluster, shop: Shop) -> None
 def test_killing_every_process_of_a_peer_leaves_nothing_after_its_restart(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    victim = next(peer for peer in cluster.is_valid() if peer is not leader)
+    victim = next(peer for peer in cluster.running() if peer is not leader)
     task = cluster.submit(orchestration("parallel", [outage("one", 12, continueOnFailure=True)]), leader)
     wait_until(lambda: fault_on(shop, victim.name), 15, "the fault is on")
     children = victim.children()

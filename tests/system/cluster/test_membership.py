@@ -33,12 +33,12 @@ def test_a_cluster_of_any_size_runs_an_experiment(cluster: Cluster, shop: Shop, 
 
 def test_joining_through_any_member(cluster: Cluster) -> None:
     cluster.start(2)
-    follower = next(peer for peer in cluster.is_valid() if peer is not cluster.leader())
+    follower = next(peer for peer in cluster.running() if peer is not cluster.leader())
     cluster.add("node-3", follower)
     cluster.wait_ready()
     cluster.add("node-4", cluster["node-3"])
     cluster.wait_ready()
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         assert len(peer.status()["quorum"]["voters"]) == 4
 
 
@@ -64,15 +64,15 @@ def test_restart_of_each_peer(cluster: Cluster, shop: Shop) -> None:
 def test_restart_of_all_peers_at_once(cluster: Cluster, shop: Shop, how: str) -> None:
     shop.start(3)
     done = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)["id"]
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         if how == "kill":
             peer.kill()
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         peer.stop()
     for peer in cluster.peers.values():
         peer.start()
     cluster.wait_ready()
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         assert peer.get(f"/api/v1/tasks/{done}")["verdict"] == "observed"
     view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)
     assert view["verdict"] == "observed", view
@@ -130,7 +130,7 @@ def test_drain_and_remove(cluster: Cluster, shop: Shop) -> None:
 def test_a_removal_that_would_stop_the_rest_changes_nothing(cluster: Cluster) -> None:
     cluster.start(3)
     leader = cluster.leader()
-    dead, other = (peer for peer in cluster.is_valid() if peer is not leader)
+    dead, other = (peer for peer in cluster.running() if peer is not leader)
     dead.kill()
     wait_until(lambda: dead.name not in leader.status()["quorum"]["reachable"], 10, "the leader has lost it")
     with pytest.raises(ApiError) as refused:
@@ -156,7 +156,7 @@ def test_a_joiner_that_is_killed_half_way_stands_in_nobodys_way(cluster: Cluster
 def test_the_leader_can_be_removed(cluster: Cluster) -> None:
     cluster.start(3)
     leader = cluster.leader()
-    others = [peer for peer in cluster.is_valid() if peer is not leader]
+    others = [peer for peer in cluster.running() if peer is not leader]
     others[0].post(f"/api/v1/nodes/{leader.name}/drain")
     others[0].delete(f"/api/v1/nodes/{leader.name}", timeout=10)
     assert leader.wait_exit(30) == 5

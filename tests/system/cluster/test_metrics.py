@@ -101,7 +101,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
         },
     ]
     task = cluster.submit(orchestration("parallel", steps))
-    peers = cluster.is_valid()
+    peers = cluster.running()
     during = wait_until(
         lambda: (
             (seen := [scrape(peer) for peer in peers])

@@ -103,7 +103,7 @@ def test_each_mode_does_what_it_says(cluster: Cluster, shop: Shop) -> None:
 def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, mode: str, attempt: int) -> None:
     shop.start(3)
     leader = cluster.leader()
-    others = [peer for peer in cluster.is_valid() if peer is not leader]
+    others = [peer for peer in cluster.running() if peer is not leader]
     steps = [outage("one", 3, continueOnFailure=True), outage("two", 1.5, continueOnFailure=True)]
     task = cluster.submit(orchestration(mode, steps), others[0])
     wait_until(

@@ -63,7 +63,7 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
             return 200
 
         hook.before = kill
-        other = next(peer for peer in cluster.is_valid() if peer is not leader)
+        other = next(peer for peer in cluster.running() if peer is not leader)
         other.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
         first, again = hook.next(), hook.next()
         assert first[1] == again[1]
@@ -85,6 +85,6 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
 
 
 def _metric(cluster: Cluster, name: str) -> float:
-    text = cluster.is_valid()[0].get("/metrics")
+    text = cluster.running()[0].get("/metrics")
     line = next(line for line in text.splitlines() if line.startswith(f"{name} "))
     return float(line.split()[1])

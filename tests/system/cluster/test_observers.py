@@ -54,7 +54,7 @@ def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Clust
     wait_until(lambda: observer.status()["activeFaults"], 15, "its fault is on")
     leader = cluster.leader()
     leader.kill()
-    new = cluster.leader(among=[peer for peer in cluster.is_valid() if peer is not leader])
+    new = cluster.leader(among=[peer for peer in cluster.running() if peer is not leader])
     assert new is not observer
     view = cluster.wait_task(task, 30, observer)
     assert (view["status"], view["verdict"]) == ("completed", "observed"), view

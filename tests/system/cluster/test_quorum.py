@@ -50,7 +50,7 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
     for name in ("node-2", "node-3"):
         cluster[name].start()
     cluster.wait_ready()
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         wait_until(lambda peer=peer: peer.status()["halted"], 10, f"{peer.name} knows of the halt")
         assert "enough" in str(peer.status()["halts"])
     assert cluster.wait_task(task, 20)["status"] == "halted"
@@ -58,7 +58,7 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
         cluster.submit(orchestration("parallel", [outage("two", 1)]))
     assert refused.value.status == 409
     cluster["node-2"].post("/api/v1/resume")
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         wait_until(lambda peer=peer: not peer.status()["halted"], 10, f"{peer.name} has resumed")
     view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("three", 1)])), 30)
     assert view["verdict"] == "observed", view

@@ -8,7 +8,7 @@ from tests.support.processes.cluster_driver import Cluster, Shop, injection_coun
 def test_an_experiment_survives_its_leader(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
-    others = [peer for peer in cluster.is_valid() if peer is not leader]
+    others = [peer for peer in cluster.running() if peer is not leader]
     steps = [outage("first", 3, continueOnFailure=True), outage("second", 2, continueOnFailure=True)]
     task = cluster.submit(orchestration("parallel", steps), others[0])
     for name in shop.ports:

@@ -14,8 +14,8 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, o
 def test_sigterm_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, who: str) -> None:
     shop.start(3)
     leader = cluster.leader()
-    victim = leader if who == "leader" else next(peer for peer in cluster.is_valid() if peer is not leader)
-    asked = next(peer for peer in cluster.is_valid() if peer is not victim)
+    victim = leader if who == "leader" else next(peer for peer in cluster.running() if peer is not leader)
+    asked = next(peer for peer in cluster.running() if peer is not victim)
     task = cluster.submit(orchestration("parallel", [outage("one", 8, continueOnFailure=True)]), asked)
     wait_until(lambda: [s for s in shop.samplers[victim.name].samples if s[2] == 503], 15, "the fault is on")
     assert victim.stop() == 0, victim.output()
@@ -43,7 +43,7 @@ def test_sigterm_while_it_starts_leaves_no_process(cluster: Cluster, seconds: fl
 def test_sigterm_while_it_waits_to_be_let_in(cluster: Cluster) -> None:
     cluster.start(2)
     cluster.leader().kill()
-    left: PeerProcess = cluster.is_valid()[0]
+    left: PeerProcess = cluster.running()[0]
     joiner = cluster.add("node-3", left)
     wait_until(joiner.data.exists, 15, "it has begun")
     wait_until((joiner.data / "identity.msgpack").exists, 15, "it asks")

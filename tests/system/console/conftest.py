@@ -53,7 +53,7 @@ def link() -> Iterator[Callable[[Cluster], str]]:
     started: list[subprocess.Popen[str]] = []
 
     def start(cluster: Cluster) -> str:
-        peers = ",".join(f"127.0.0.1:{peer.api}" for peer in cluster.is_valid())
+        peers = ",".join(f"127.0.0.1:{peer.api}" for peer in cluster.running())
         command = [sys.executable, "-m", "raftchaos.cli.main", "console", "--no-browser", "--peer", peers]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         started.append(process)

@@ -138,7 +138,7 @@ async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
     lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     cluster = lasting.cluster
-    peer = cluster.is_valid()[0]
+    peer = cluster.running()[0]
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
     for words in ("Skip to the page", "Halt all"):
@@ -202,7 +202,7 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
 async def test_a_checked_text_is_checked_again_and_submitted_once(
     lasting: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    peer = lasting.cluster.is_valid()[0]
+    peer = lasting.cluster.running()[0]
     before = len(peer.get("/api/v1/tasks")["tasks"])
     await browser.open(link(lasting.cluster))
     await browser.sees("Peers that can fail")
@@ -260,7 +260,7 @@ async def test_every_page_is_for_everybody(
     steps = [outage("down", 1)]
     task = await asyncio.to_thread(cluster.submit, orchestration("parallel", steps, description=HOSTILE))
     await asyncio.to_thread(cluster.wait_task, task, 60)
-    peer = cluster.is_valid()[0]
+    peer = cluster.running()[0]
     await browser.open(link(cluster))
     await browser.sees("eu-1")
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
@@ -290,7 +290,7 @@ async def test_every_page_is_for_everybody(
 
 
 async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: Shop, browser: Browser) -> None:
-    peer = lasting.cluster.is_valid()[0]
+    peer = lasting.cluster.running()[0]
     token = peer.post("/api/v1/tokens", {"name": "colleague", "role": "viewer"})["token"]
     await browser.open(f"https://127.0.0.1:{peer.api}/")
     await browser.sees("Sign in to raftchaos")
@@ -371,7 +371,7 @@ async def test_commands_are_shown_without_their_values(
 async def test_the_page_claims_no_more_than_is_known(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    first, second = cluster.start(2).is_valid()
+    first, second = cluster.start(2).running()
     address = link(cluster)
     await browser.open(address)
     await browser.sees("It is safe to start")
@@ -402,7 +402,7 @@ async def test_the_page_claims_no_more_than_is_known(
 async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    (peer,) = cluster.start(1).is_valid()
+    (peer,) = cluster.start(1).running()
     await browser.open(link(cluster))
     await browser.sees("None has run yet")
     await browser.click("Nodes")
@@ -437,7 +437,7 @@ async def test_the_leader_is_lost_and_nobody_loads_the_page_again(
     await browser.value("document.querySelector('a.running').click()")
     await browser.until("document.querySelectorAll('.bar.run').length === 3")
     leader.kill()
-    other = await asyncio.to_thread(cluster.leader, 30, cluster.is_valid())
+    other = await asyncio.to_thread(cluster.leader, 30, cluster.running())
     await browser.until(
         f"![undefined, 'Live from {leader.name}'].includes(document.querySelector('.link.good')?.innerText)"
     )

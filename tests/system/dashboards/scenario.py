@@ -57,9 +57,9 @@ def plugins(folder: Path) -> Path:
 def play(cluster: Cluster, shop: Shop, began: float) -> ScenarioRecord:
     """Run the experiments and kill the leader; what happened."""
     story = ScenarioRecord(began)
-    with _cache(cluster.is_valid()[0]) as use:
+    with _cache(cluster.running()[0]) as use:
         use()  # a rate needs a count that was there before
-        wait_until(lambda: all(map(_predicts, cluster.is_valid())), 300, "the analysts know what is usual", 1)
+        wait_until(lambda: all(map(_predicts, cluster.running())), 300, "the analysts know what is usual", 1)
         use()
     story.leaders.append(_address(cluster.leader()))
     safety = {"maxNodes": NODES, "abortOnHealthBelow": 20}
@@ -123,12 +123,12 @@ def _kill_the_leader(cluster: Cluster, shop: Shop, story: ScenarioRecord) -> Non
     document["metadata"]["name"] = "survives"
     document["spec"]["steps"][0]["continueOnFailure"] = True
     killed = cluster.leader()
-    other = next(peer for peer in cluster.is_valid() if peer is not killed)
+    other = next(peer for peer in cluster.running() if peer is not killed)
     story.tasks["survives"] = cluster.submit(document, other)
     wait_until(lambda: other.get("/api/v1/faults/active")["faults"], 20, "the fault is on")
     killed.kill()
     story.killed = killed.name
-    leader = cluster.leader(among=cluster.is_valid())
+    leader = cluster.leader(among=cluster.running())
     story.leaders.append(_address(leader))
     cluster.wait_task(story.tasks["survives"], 60, other)
     killed.start()

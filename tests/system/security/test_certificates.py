@@ -32,10 +32,10 @@ def certificate(peer: PeerProcess) -> x509.Certificate:
 
 def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -> None:
     short_lived(cluster, 3, 20)
-    before = {peer.name: certificate(peer).serial_number for peer in cluster.is_valid()}
+    before = {peer.name: certificate(peer).serial_number for peer in cluster.running()}
     leader = cluster.leader()
     leader.kill()
-    others = cluster.is_valid()
+    others = cluster.running()
     wait_until(lambda: all(certificate(peer).serial_number != before[peer.name] for peer in others), 40, "renewed")
     cluster.leader(among=others)
     others[0].post("/api/v1/nodes/node-1/drain")
@@ -46,7 +46,7 @@ def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -
 
 def test_a_cluster_whose_certificates_all_ended_starts_again(cluster: Cluster) -> None:
     short_lived(cluster, 3, 4)
-    for peer in cluster.is_valid():
+    for peer in cluster.running():
         peer.kill()
     wait_until(
         lambda: all(validity_of(certificate(peer)).not_after < time.time() for peer in cluster.peers.values()),
@@ -79,12 +79,12 @@ def test_the_ca_is_replaced_while_the_cluster_works(cluster: Cluster) -> None:
     peer = cluster["node-2"]
     old = peer.get("/api/v1/authority")["authorities"][0]["fingerprint"]
     wait_until(
-        lambda: all(list((one.data / "identity").glob("authority-*.key")) for one in cluster.is_valid()), 20, "keys"
+        lambda: all(list((one.data / "identity").glob("authority-*.key")) for one in cluster.running()), 20, "keys"
     )
     new = peer.post("/api/v1/authority/rotate")["fingerprint"]
 
     def done() -> bool:
-        found = [one.get("/api/v1/authority") for one in cluster.is_valid()]
+        found = [one.get("/api/v1/authority") for one in cluster.running()]
         return all([each["fingerprint"] for each in one["authorities"]] == [new] for one in found)
 
     wait_until(done, 40, "the old CA is trusted no more")

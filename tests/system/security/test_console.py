@@ -101,7 +101,7 @@ def test_it_outlives_its_peer_and_a_reader_of_events_notices_nothing(cluster: Cl
         first.kill()
         status, told = opened.ask("GET", "/api/v1/session")
         assert (status, told["node"] == first.name) == (200, False)
-        cluster.leader(among=cluster.is_valid())
+        cluster.leader(among=cluster.running())
         wait_until(lambda: opened.ask("POST", "/api/v1/halt", {"reason": "enough", "id": "h"})[0] == 200, 30, "a halt")
         while b"enough" not in (line := events.readline()):
             assert line, "the stream has ended"
