@@ -44,7 +44,7 @@ def quorum_details(status: ReplicaStatus) -> dict[str, Any]:
 
 
 class Proposals:
-    """The writes of one peer. At most `limits.PROPOSALS_IN_FLIGHT` callers wait at a time."""
+    """The writes of one peer. At most `limits.MAX_PROPOSALS_IN_FLIGHT` callers wait at a time."""
 
     def __init__(self, node: RaftNode, status: Callable[[], ReplicaStatus]) -> None:
         self._node = node

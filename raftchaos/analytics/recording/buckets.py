@@ -69,7 +69,7 @@ class Ring:
     def claim_slot(self, at: float, present: float) -> int | None:
         """Return the slot for time `at`, or None if that time is outside the retained range.
 
-        If the slot holds an older bucket, it is cleared. So is a bucket more than `limits.EVENT_AHEAD` in the future,
+        If the slot holds an older bucket, it is cleared. So is a bucket more than `limits.MAX_EVENT_CLOCK_SKEW` in the future,
         since a wrong clock must have written it.
         """
         number = int(at // self.step)
