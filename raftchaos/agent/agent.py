@@ -3,6 +3,9 @@
 In each iteration, `raftchaos.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
 the cluster, injects and reverts their faults through the executor, and reports their progress. Injecting and reverting
 never wait for a report.
+
+A *run* is one step of a task on one node. Its faults may be active only while the node holds a *lease* from the leader,
+and an *epoch* identifies one uninterrupted lease. An *incarnation* is one start of the peer.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from raftchaos import limits, logs
-from raftchaos.agent import reconcile as decide
+from raftchaos.agent import reconcile
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.run_status import LocalRun, LocalRunPhase, RunReporter
@@ -158,7 +161,7 @@ class Agent:
     def _reconcile(self) -> None:
         self._replayed = self._replayed or self._peer.log.status().ready
         view = self._build_view()
-        decision = decide.reconcile(view)
+        decision = reconcile.reconcile(view)
         self._grant_epochs = decision.grant_epochs
         self._offered_at = decision.offered_at
         for action in decision.actions:
@@ -171,9 +174,9 @@ class Agent:
             if not self._runs:
                 self._all_reported.set()
 
-    def _build_view(self) -> decide.View:
+    def _build_view(self) -> reconcile.View:
         now = self._peer.clock.boot()
-        return decide.View(
+        return reconcile.View(
             node=self._peer.name,
             incarnation=self._peer.incarnation,
             registered=self._peer.node,
@@ -212,23 +215,23 @@ class Agent:
         delays = [deadline - now for deadline in deadlines if deadline > now]
         return min([_TICK_SECONDS, *delays])
 
-    def _perform(self, action: decide.Action) -> None:
+    def _perform(self, action: reconcile.Action) -> None:
         match action:
-            case decide.Revert(run, status, reason):
+            case reconcile.Revert(run, status, reason):
                 self._revert(self._runs[run], status, reason)
-            case decide.Start(run):
+            case reconcile.Start(run):
                 self._start(run)
-            case decide.Forget(run):
+            case reconcile.Forget(run):
                 del self._runs[run]
                 self._spawn(run, self._executor.forget(str(run)))
-            case decide.RequestRun(run) if self._reporter.is_due(run, StartRun) and not self._is_throttled(run):
+            case reconcile.RequestRun(run) if self._reporter.is_due(run, StartRun) and not self._is_throttled(run):
                 self._reporter.begin(run, StartRun)
                 self._spawn(run, self._request_run(run))
-            case decide.ReportActive(run) if self._reporter.is_due(run, RunActive):
+            case reconcile.ReportActive(run) if self._reporter.is_due(run, RunActive):
                 self._reporter.begin(run, RunActive)
                 command = RunActive(str(run), self._peer.name, self._peer.incarnation)
                 self._spawn(run, self._report(run, command))
-            case decide.ReportFinished() if self._reporter.is_due(action.run, RunFinished):
+            case reconcile.ReportFinished() if self._reporter.is_due(action.run, RunFinished):
                 self._reporter.begin(action.run, RunFinished)
                 self._spawn(action.run, self._report_end(action))
             case _:
@@ -243,7 +246,7 @@ class Agent:
             return
         desired = self._peer.state.runs[run]
         fault_types = fault_keys(self._peer.state, desired)
-        (step, _) = self._step_and_seed(run)
+        step, _ = self._step_and_seed(run)
         irreversible = step is not None and not step.runs_full_duration
         local = LocalRun(
             run, desired.targets, fault_types, desired.duration_seconds, self._lease.epoch, irreversible=irreversible
@@ -321,7 +324,7 @@ class Agent:
         self._spawn(local.id, self._revert_until_done(local))
 
     async def _revert_until_done(self, local: LocalRun) -> None:
-        """Retry the revert until it succeeds. After `limits.REVERT_GIVE_UP`, the run is reported as stuck."""
+        """Retry the revert until it succeeds. After `limits.REVERT_FAILURE_TIMEOUT`, the run is reported as stuck."""
         started_at = self._peer.clock.boot()
         backoff = Backoff(_INITIAL_REVERT_BACKOFF_SECONDS, limits.MAX_REVERT_RETRY_DELAY)
         while True:
@@ -407,7 +410,7 @@ class Agent:
         self.wake()
         return answer is not None
 
-    async def _report_end(self, action: decide.ReportFinished) -> None:
+    async def _report_end(self, action: reconcile.ReportFinished) -> None:
         command = RunFinished(
             str(action.run),
             self._peer.name,

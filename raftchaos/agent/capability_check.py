@@ -3,8 +3,8 @@
 The registry says which fault types a node supports, but only the node itself knows whether an interface or process
 exists, or whether a qdisc is in the way. Each target therefore performs a dry run of the steps.
 
-A task is refused if a target is active in the registry but does not answer; a target that is down soon ceases to be
-active. Without a quorum the check does not wait, because the next write reports that error.
+A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a
+target once the registry marks it as down. It does not wait without a quorum, because submitting the task then fails.
 """
 
 from __future__ import annotations
@@ -84,14 +84,14 @@ class CapabilityChecker:
         peer.bus.register(CapabilityResponse, self._on_response)
 
     async def wait_until_healthy(self, names: Sequence[str]) -> None:
-        """Wait until none of these nodes is degraded, for at most `limits.WELL_WAIT` seconds.
+        """Wait until none of these nodes is degraded, for at most `limits.NODE_RECOVERY_TIMEOUT` seconds.
 
         Nodes are usually degraded only briefly, which should not force a caller to submit again. If a node stays
         degraded, the next write is refused.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT):
-                while any(self._is_expected_to_respond(name, NodeStatus.DEGRADED) for name in names):  # noqa: ASYNC110 - see CAN_LOOK
+                while any(self._is_expected_to_respond(name, NodeStatus.DEGRADED) for name in names):  # noqa: ASYNC110 - the wait is short and bounded
                     await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
 
     async def check(self, orchestration: ResolvedOrchestration, nodes: Sequence[str]) -> DryRunDetails:
@@ -120,7 +120,7 @@ class CapabilityChecker:
         )
 
     async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
-        """Return each node's capability for each step, waiting at most `limits.CAN_WAIT` seconds.
+        """Return each node's capability for each step, waiting at most `limits.CAPABILITY_TIMEOUT` seconds.
 
         An active node that does not answer counts as incapable. Silent nodes are omitted if they are known to be down
         or if there is no quorum.
@@ -190,7 +190,7 @@ class CapabilityChecker:
         if message.to != self._peer.name:
             self._forward(message)
             return
-        with contextlib.suppress(asyncio.QueueFull):  # The requester treats a missing response as "unknown".
+        with contextlib.suppress(asyncio.QueueFull):  # The requester then times out.
             self._incoming.put_nowait(message)
 
     async def run(self) -> None:

@@ -58,7 +58,7 @@ class DataDirectory:
         Raises:
             UnsupportedFormat: If another build wrote it in other formats. Nothing in it has been changed then.
             DataCorrupt: If the identity file is damaged or missing.
-            MachineUnusable: If it cannot be used, or if others may write to it.
+            HostEnvironmentError: If it cannot be used, or if others may write to it.
         """
         self.path = path
         try:
@@ -126,7 +126,7 @@ class DataDirectory:
         self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
 
     def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
-        """Store the ID of the cluster, before the Raft files are created. A founder is a member immediately."""
+        """Store the ID of the cluster, before the Raft files are created. `founds` marks the peer as a voter."""
         assert self.identity is not None
         self._write(replace(self.identity, cluster=cluster, voted=founds))
         return self.identity

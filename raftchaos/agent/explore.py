@@ -1,5 +1,8 @@
 """Connects the search for weak spots to the cluster, on the leader and on the nodes.
 
+A *weak spot* is a minimal set of faults that breaks a service. A *trial* is one request with a chosen set of faults,
+and an *assignment* holds the trials that a node is to run in the next few seconds.
+
 On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each with an assignment
 of new trials, and writes the findings to the log. An engine lives for one term; the next leader creates a new one from
 the logged findings.
@@ -34,6 +37,11 @@ from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, PeerMessage
 
 _REPORT_INTERVAL_SECONDS: Final = 0.25
+_MIN_WAIT_SECONDS: Final = 0.001  # The relay waits at least this long, even if a report is overdue.
+
+_POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
+_MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
+"""Only the first report of a burst is answered, because a second assignment would replace one that is still unused."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -84,7 +92,7 @@ class TrialRelay:
                 if report_is_due:
                     self._send_report(task)
             await wait_for_event(
-                self._wake, max(next_report_at - self._peer.clock.boot(), 0.001) if self._runs else None
+                self._wake, max(next_report_at - self._peer.clock.boot(), _MIN_WAIT_SECONDS) if self._runs else None
             )
 
     def _refresh_runs(self) -> None:
@@ -127,18 +135,12 @@ class TrialRelay:
     def _on_assignment(self, sender: str, message: AssignmentMessage) -> None:
         status = self._peer.log.status()
         if (sender, message.term) == (status.leader, status.term) and message.task in self._runs:
-            if (
-                stale := self._pending_assignments.get(message.task)
-            ) is not None:  # A busy node receives several at once.
+            stale = self._pending_assignments.get(message.task)
+            if stale is not None:  # A busy node may receive several assignments at once.
                 numbers = (token.number for endpoint in stale.endpoints for token in endpoint.tokens)
                 self._skipped_trials[message.task] = (*self._skipped_trials.get(message.task, ()), *numbers)
             self._pending_assignments[message.task] = message.assignment
             self._wake.set()
-
-
-_POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
-_MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
-"""Only the first of a burst of reports is answered, because a second assignment would replace the first unused."""
 
 
 @dataclass(slots=True)

@@ -1,7 +1,8 @@
 """Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A hook is attempted up to three times. Delivery is at least once: if the node is lost, another node calls the hook
-again, with the same ID in the `Raftchaos-Id` header.
+A *hook* is a request or command that an experiment triggers at certain points of its task. It runs as a probe, and is
+attempted up to three times. Delivery is at least once: if the node is lost, another node calls the hook again, with the
+same ID in the `Raftchaos-Id` header.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Nodes send pings, and the leader renews their leases with pongs. Before it does, it confirms with a majority that it
 still leads; one such *round* serves all waiting pings. The leader also receives the nodes' samples, on which the
 planner bases its decisions.
+
+A *lease* is the time until which a node may keep its faults active. The *planner* computes the commands that advance
+the tasks.
 """
 
 from __future__ import annotations

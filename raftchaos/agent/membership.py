@@ -55,7 +55,7 @@ class MembershipRequest(PeerMessage, frozen=True):
     raft_address: str = ""
     api_address: str = ""
     key: str = ""
-    """See `AdmitNode`."""
+    """The hash of the joining peer's public key, or empty if it requests no certificate."""
     caller: Any = None
     """The caller who requested the change."""
 
@@ -85,9 +85,8 @@ class MembershipManager:
         self._responses: dict[str, asyncio.Future[MembershipResponse]] = {}
         self._incoming: asyncio.Queue[tuple[str, MembershipRequest]] = asyncio.Queue(_MAX_PENDING_REQUESTS)
         self._joining: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
-        self._response_cache: OrderedDict[str, MembershipResponse | None] = (
-            OrderedDict()
-        )  # By request ID; None while pending.
+        # The responses by request ID. None marks a request that is still pending.
+        self._response_cache: OrderedDict[str, MembershipResponse | None] = OrderedDict()
         self._wake = asyncio.Event()
         self._change_lock = asyncio.Lock()
         self._adding: asyncio.Task[None] | None = None

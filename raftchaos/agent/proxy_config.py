@@ -1,7 +1,4 @@
-"""The stored configuration of a proxy, and its validation.
-
-The module also resolves listen addresses and creates the listening sockets of proxies.
-"""
+"""The stored configuration of a proxy, its validation, and the creation of its listening socket."""
 
 from __future__ import annotations
 
@@ -31,6 +28,11 @@ from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.identity.tls_upstream import check_upstream_tls_files
 from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
+
+T = TypeVar("T")
+
+SocketAddress = tuple[Any, ...]
+"""A numeric address in the form that `socket.bind` takes."""
 
 _LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
 """Hosts that a client or listener on this machine treats as 127.0.0.1."""
@@ -91,9 +93,10 @@ def validate_proxy(config: ProxyConfig) -> None:
         )
     listen_host, listen_port = parse_address(listen, any_port=True)
     upstream_host, upstream_port, https = parse_service(upstream)
-    if listen_port == upstream_port and _LOOPBACK_ALIASES.get(listen_host, listen_host) == _LOOPBACK_ALIASES.get(
+    is_same_host = _LOOPBACK_ALIASES.get(listen_host, listen_host) == _LOOPBACK_ALIASES.get(
         upstream_host, upstream_host
-    ):
+    )
+    if listen_port == upstream_port and is_same_host:
         raise UsageError(
             f"found {listen} as the address of both the proxy and its service, expected two different ones"
         )
@@ -133,9 +136,6 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
             hint="for clients that only require TLS any will do: "
             "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
         )
-
-
-T = TypeVar("T")
 
 
 async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
@@ -180,10 +180,6 @@ def listen_on(address: str) -> socket.socket:
             details={"address": format_socket_address(sockaddr), "reason": reason},
         ) from error
     return sock
-
-
-SocketAddress = tuple[Any, ...]
-"""A numeric address in the form that `socket.bind` takes."""
 
 
 def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:

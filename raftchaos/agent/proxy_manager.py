@@ -6,7 +6,8 @@ connections but keeps the port. A restarted main process takes the sockets back 
 In this module, a *cluster* is an upstream with several servers, such as Kafka. It has one primary proxy, and one
 *server proxy* for each server.
 
-The registry also lists the proxies that have clients, so that the cluster knows the impact of a lost peer.
+`ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists them, so that other peers
+know the impact of losing this one.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
+
+_USAGE_WINDOW_SECONDS: Final = 60
 
 log = logging.getLogger(__name__)
 
@@ -187,7 +190,7 @@ class ProxyManager:
         Raises:
             UsageError: If a name, address or certificate is invalid.
             Conflict: If a proxy of this name exists with other settings.
-            Refused: If the node would exceed `limits.PROXIES`.
+            Refused: If the node would exceed `limits.MAX_PROXIES`.
             HostEnvironmentError: If the proxy cannot listen on the address.
         """
         requested = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
@@ -449,9 +452,6 @@ def _reopen_listener(listen: str, requested: str, inherited: HasFileno | None) -
     return listen_on(requested)
 
 
-_WINDOW_SECONDS: Final = 60
-
-
 class ProxyUsageTracker:
     """Tracks which proxies have had traffic recently.
 
@@ -474,8 +474,8 @@ class ProxyUsageTracker:
         """Record one second of proxy traffic."""
         previous_names = self.names
         traffic = BucketArrivals.decode(bucket)
-        if traffic.at // _WINDOW_SECONDS != self._window:
-            self._window = traffic.at // _WINDOW_SECONDS
+        if traffic.at // _USAGE_WINDOW_SECONDS != self._window:
+            self._window = traffic.at // _USAGE_WINDOW_SECONDS
             self._previous = self._current
             self._current = frozenset()
         self._current |= {name for name, counts in traffic.arrivals.items() if any(counts)}

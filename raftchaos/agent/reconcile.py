@@ -1,9 +1,12 @@
 """Decides what this node must do, by comparing the desired runs in the replicated state with its local runs.
 
-`reconcile` is a pure function from a `View` to a `Decision`. Each of the model-checked rules appears here exactly once.
+`reconcile` is a pure function from a `View` to a `Decision`. The agent carries out the actions of the decision.
 
 A planned run names a node or is *offered* to any node. A node requests the run, the cluster *grants* it, and the node
 then injects its faults. A grant is valid only during the lease epoch in which the node first saw it.
+
+A *run* is one step of a task on one node. An *epoch* identifies one uninterrupted lease from the leader, and an
+*incarnation* is one start of the peer. Each of the model-checked rules for runs appears here exactly once.
 """
 
 from __future__ import annotations
@@ -301,8 +304,8 @@ def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> boo
 
 
 def _has_run_of_step(view: View, offer: Run) -> bool:
-    """Return whether this node has, or has completed, a run of the offered step. Each needs a different node."""
-    step_key = offer.id[:3]
+    """Return whether this node has, or has completed, a run of the offered step. A node takes only one."""
+    step_key = offer.id[:3]  # The task, the iteration and the step.
     return any(
         run.id[:3] == step_key
         and run.node == view.node

@@ -18,6 +18,8 @@ from raftchaos.core.fsm.commands import Command, encode
 from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown
 from raftchaos.model.state.runs import Effect, RunId, RunStatus
 
+log = logging.getLogger(__name__)
+
 EXPIRED_EPOCH = -1
 """The lease epoch of a grant that may no longer be injected."""
 
@@ -52,7 +54,7 @@ class LocalRun:
     reason: str = ""
     effects: tuple[Effect, ...] = field(default_factory=tuple)
     stuck: bool = False
-    """Whether reverting has kept failing for `limits.REVERT_GIVE_UP` seconds. It is still being retried."""
+    """Whether reverting has kept failing for `limits.REVERT_FAILURE_TIMEOUT` seconds. It is still being retried."""
     problem: str = ""
     """The error of the latest failed attempt to revert."""
     end_reported: bool = False
@@ -67,9 +69,6 @@ class LocalRun:
     def may_be_active(self) -> bool:
         """Whether any of the run's faults is, or may be, active."""
         return self.phase is not LocalRunPhase.OFF
-
-
-log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)

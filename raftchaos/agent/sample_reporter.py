@@ -49,6 +49,14 @@ from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
 
+_MAX_BUFFERED_SAMPLES: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.
+_MAX_SAMPLES_PER_MESSAGE: Final = 1_000
+_ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
+_BASELINE_BUCKETS: Final = 60  # Traffic buckets that are kept between tasks, as the baseline of the next one.
+
+_DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
+_ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
+
 _SECONDS_PER_MINUTE: Final = 60
 
 
@@ -116,15 +124,6 @@ class AssertionSampler:
             ]
             failure = UnexplainedAnomaly(anomalies[0]) if anomalies else None
             yield TaskSample(task_id, AssertionSource(index), ProbeSample(at_ms, ((1, len(anomalies)),), failure))
-
-
-_MAX_BUFFERED_SAMPLES: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.
-_MAX_SAMPLES_PER_MESSAGE: Final = 1_000
-_ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
-_BASELINE_BUCKETS: Final = 60  # Traffic buckets that are kept between tasks, as the baseline of the next one.
-
-_DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
-_ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
 
 
 class SampleReporter:
@@ -217,14 +216,16 @@ class SampleReporter:
             if task_id == owner_id and probe.parameters.load == name:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
 
-    def on_write_audit(self, key: str, tally: WriteAuditStatus) -> None:
+    def on_write_audit(self, key: str, audit_status: WriteAuditStatus) -> None:
         """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
         task_id, _, load_index = key.rpartition("/")
         if (task := self._peer.state.tasks.get(task_id)) is not None:
             claims = [(assertion.claim, assertion.of) for assertion in task.orchestration.assertions]
             assertion_index = claims.index((AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name))
             self._add(
-                task_id, AssertionSource(assertion_index), ProbeSample(self._now_ms(), ((0, 0),), write_audit=tally)
+                task_id,
+                AssertionSource(assertion_index),
+                ProbeSample(self._now_ms(), ((0, 0),), write_audit=audit_status),
             )
 
     def on_probe_result(
@@ -353,7 +354,7 @@ class SampleReporter:
 
 
 def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
-    """Return the counts of a sample that holds a single probe result."""
+    """Return the (total, bad) counts of a single probe result. A failure to measure is not counted."""
     if failure is None:
         return ((1, 0),)
     if isinstance(failure, MeasurementFailure):

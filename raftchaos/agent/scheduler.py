@@ -69,7 +69,7 @@ class Scheduler:
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.when, schedule.next_ms, now_ms)
-        # Only the peer that accepted the schedule may know its time zone or syntax.
+        # This peer may lack a time zone or syntax that the peer that accepted the schedule supports.
         except (ValueError, KeyError) as error:
             if self._logged_unreadable.get(name) != schedule.when:
                 message = "this peer cannot compute when the schedule %s is due (%s); it waits for another leader"

@@ -1,4 +1,8 @@
-"""Suppresses repeated requests for runs that must wait because of the blast radius of other runs."""
+"""Suppresses repeated requests for runs that must wait because of the blast radius of other runs.
+
+A node asks the cluster before it starts a run. The cluster refuses while the run would exceed the *blast radius*, the
+limit on the targets that may be affected at the same time.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +31,8 @@ class _LastRequest:
 class StartThrottle:
     """Decides which requests for runs can be skipped.
 
-    Every request becomes a log entry on every peer. A refused request only shows that some node still wants the run,
-    which would otherwise be skipped, so not every node has to send one every second.
+    Every request becomes a log entry on every peer. A refused request serves only to show that some node still wants
+    the run, so that the cluster does not skip it. One recent request from any node is enough for that.
     """
 
     def __init__(self, clock: Clock) -> None:

@@ -1,7 +1,7 @@
 """Fair sharing of a peer's resources among API callers, so that a greedy caller delays only itself.
 
 `SlotPool` shares a fixed number of slots, `CpuBudget` shares CPU time, and `SingleFlight` coalesces concurrent reads. A
-*claimant* is a pair of whether a caller is privileged, that is, may do more than read, and the caller's name.
+caller is *privileged* if it may do more than read. A *claimant* is the pair `(is_privileged, caller_name)`.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ no access to the cluster's state; `DESIGN.md` explains the security model.
 The identity of peers and callers:
 
 - `certificates` creates keys and CAs and signs certificates, and `subjects` parses their subjects.
-- `keystore` stores a peer's keys and checks the permissions of secret files.
+- `keystore` stores a peer's keys, and `private_files` checks the permissions of secret files.
 - `tokens` creates and verifies tokens, and `joining` fetches the CA that a join token pins.
 - `tls` builds the TLS contexts, and `tls_listener` accepts connections with bounded handshakes.
 - `unix_socket` locates the API sockets of local peers.

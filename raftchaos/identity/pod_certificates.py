@@ -61,7 +61,7 @@ def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
     names = [
         _UPSTREAM_CA_FILE,
         host_file.name,
-        *(defective_certificate_path(host_file, problem).name for problem in CERTIFICATE_DEFECTS),
+        *(defective_certificate_path(host_file, defect).name for defect in CERTIFICATE_DEFECTS),
     ]
     contents = {}
     with contextlib.suppress(OSError, DataCorrupt), contextlib.ExitStack() as stack:

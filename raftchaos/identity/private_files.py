@@ -1,4 +1,4 @@
-"""The `check_` functions reject secret files and directories that other users can access."""
+"""Permission checks that reject secret files and directories that other users can access."""
 
 from __future__ import annotations
 

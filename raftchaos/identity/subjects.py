@@ -24,8 +24,7 @@ class Subject:
     names: tuple[str, ...]
     """The holder's names. There can be several only if the user's own CA issued the certificate."""
     id: str = ""
-    """The id of a peer's data directory or of a caller's token, or empty if the user's own CA issued the certificate.
-    """
+    """The id of a peer's data directory or a caller's token. It is empty with the user's own CA."""
 
     @property
     def uri(self) -> str:

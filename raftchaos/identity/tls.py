@@ -65,7 +65,7 @@ def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, 
 def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
     """Create the context with which a peer connects to another or joins. The host name is not checked.
 
-    The caller identifies the other side by different means.
+    Instead, the other side is identified by its certificate's subject or, in a join, by its CA.
     """
     context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = False

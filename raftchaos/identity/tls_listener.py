@@ -111,9 +111,7 @@ class TlsListener:
             asyncio.get_running_loop().add_reader(server_socket, self._accept, server_socket)
 
     def _accept(self, server_socket: socket.socket) -> None:
-        """Accept one connection. Taking only one per iteration of the event loop keeps a burst from delaying other
-        work.
-        """
+        """Accept only one connection per iteration of the event loop, so that a burst does not delay other work."""
         loop = asyncio.get_running_loop()
         try:
             sock, address = server_socket.accept()

@@ -81,9 +81,7 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
     host = ""
     """The server name that the client requested (SNI)."""
     _read_waits = 0
-    """The number of times that the handshake has waited: first for the ClientHello, then for the reply to the
-    certificate.
-    """
+    """How often the handshake has waited: first for the ClientHello, then for the reply to the certificate."""
 
     def do_handshake(self) -> None:
         """Continue the handshake, and count how often it has to wait for the client."""

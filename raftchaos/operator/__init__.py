@@ -11,6 +11,7 @@ status. It keeps no state of its own. A finalizer keeps a resource from being de
 - `admission` is the webhook that checks resources when they are applied. `server` serves it along with health checks
   and `metrics`, and `webhook_config` maintains its certificate and key.
 - `validation` parses resources, `policy` limits what they may do, and `authorization` checks their authors' rights.
+- `documents` converts resources to the documents that the cluster accepts.
 - `crds`, `schema` and `status` define the custom resources.
 - `log_dedup` keeps recurring errors from flooding the log.
 

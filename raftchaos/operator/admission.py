@@ -47,7 +47,7 @@ class AdmissionWebhook:
         self._policy = policy
         self._authorizer = authorizer
         self._clock = clock
-        self._fair_queue = CpuBudget()
+        self._cpu_budget = CpuBudget()
 
     async def review(self, review: Json, key: str) -> Json:
         """Return the response to an AdmissionReview.
@@ -63,7 +63,7 @@ class AdmissionWebhook:
         if response is None:
             if not is_name(request["object"]["metadata"]["namespace"]):
                 raise ValueError("found an invalid namespace name")
-            response = await self._fair_queue.run(request["userInfo"]["username"], self._check_resource(request, key))
+            response = await self._cpu_budget.run(request["userInfo"]["username"], self._check_resource(request, key))
         return {
             "apiVersion": review["apiVersion"],
             "kind": review["kind"],

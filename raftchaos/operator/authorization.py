@@ -36,6 +36,11 @@ A resource has no UID yet when it is created, so only the time distinguishes its
 with the same name. The two times come from different clocks.
 """
 
+_UNKNOWN_USER_MESSAGE: Final = (
+    "it is unknown who applied it, since no operator reviewed it then or its scenarios were changed since: so it may "
+    "touch only pods of its own namespace"
+)
+
 
 class AppliedByRecord(Record, frozen=True):
     """The content of the applied-by annotation. The field names are its JSON keys."""
@@ -113,12 +118,6 @@ def _sign(manifest: Json, fields: Json, key: str) -> str:
     namespaced_name = metadata["namespace"], metadata.get("generateName") or metadata["name"]
     text = json.dumps([namespaced_name, manifest["spec"], fields], sort_keys=True)
     return hmac.new(key.encode(), text.encode(), hashlib.sha256).hexdigest()
-
-
-_UNKNOWN_USER_MESSAGE: Final = (
-    "it is unknown who applied it, since no operator reviewed it then or its scenarios were changed since: so it may "
-    "touch only pods of its own namespace"
-)
 
 
 class ExperimentAuthorizer:

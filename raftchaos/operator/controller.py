@@ -104,8 +104,7 @@ class ExperimentController:
         self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected)
         self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
         self._deferred_until: dict[tuple[str, str], float] = {}
-        """The time until which a resource is skipped, by its version. Any change to the resource thus ends the delay.
-        """
+        """The time until which a resource is skipped, by its version, so that any change to it ends the delay."""
         self._cluster_errors = DeduplicatingErrorLog()
         self._resource_errors = DeduplicatingErrorLog()
         self._outage_message = ""

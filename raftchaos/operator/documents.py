@@ -1,4 +1,4 @@
-"""The conversion functions turn resources into the documents that `raftchaos run` accepts."""
+"""Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios."""
 
 from __future__ import annotations
 

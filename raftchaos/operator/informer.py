@@ -13,9 +13,8 @@ from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.reconcile import ExperimentResource
 
 _RESOURCE_PLURAL: Final = "chaosorchestrations"
-_RELIST_DELAY_SECONDS: Final = (
-    1.0  # Without a delay, a watch that ends immediately would flood the API server with lists.
-)
+# Without a delay, a watch that ends immediately would flood the API server with list requests.
+_RELIST_DELAY_SECONDS: Final = 1.0
 
 
 class ExperimentInformer:
@@ -39,7 +38,7 @@ class ExperimentInformer:
         """The resources by namespace and UID. The empty namespace stands for all of them."""
         self._namespaces = tuple(namespaces) or ("",)
         self.changed = asyncio.Event()
-        """Is set at each change. The controller clears it."""
+        """An event that is set at each change. The controller clears it."""
 
     @property
     def resources(self) -> list[ExperimentResource]:

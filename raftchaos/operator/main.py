@@ -92,10 +92,10 @@ async def _run_components(
         http_server = serve_https(settings.listen, registrar, admission, metrics, informer.has_synced)
         await exit_stack.enter_async_context(http_server)
         coroutines.append(registrar.run())
-    operator = ExperimentController(
+    controller = ExperimentController(
         server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.policy, authorizer=authorizer
     )
-    coroutines.append(operator.run())
+    coroutines.append(controller.run())
     async with asyncio.TaskGroup() as group:
         for coroutine in coroutines:
             group.create_task(coroutine)

@@ -82,7 +82,7 @@ _ConditionType = Literal["Valid", "Progressing", "Reverted", "Complete"]
 
 
 class Condition(SpecModel):
-    """Something that is so, or is not."""
+    """One aspect of the state of the experiment, as a Kubernetes condition."""
 
     type: Annotated[
         _ConditionType,
@@ -95,7 +95,7 @@ class Condition(SpecModel):
 
 
 class ResourceStatus(SpecModel):
-    """What came of it. The cluster of peers knows the truth; this mirrors it."""
+    """The state of the experiment, mirrored from its task in the raftchaos cluster."""
 
     phase: Annotated[
         ResourcePhase | None,

@@ -1,6 +1,7 @@
 """Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score.
 
-Traffic arrives in *traffic buckets*, each of which holds the serialized statistics of one second.
+The *analyst* is the child process that records metrics and detects anomalies. Traffic arrives in *traffic buckets*,
+each of which holds the serialized statistics of one second.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ class PeerFanout:
         """Create the client. `identity` is None if the peer runs with `--insecure`."""
         self._peer = peer
         self._identity = identity
-        self._fair_queue = SlotPool()
+        self._query_slots = SlotPool()
 
     async def query_all(
         self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
@@ -35,7 +35,7 @@ class PeerFanout:
         addresses = {node.name: node.api_address for node in failed_last if node.name != self._peer.name}
         unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
         recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
-        gathered = await self._fair_queue.run(
+        gathered = await self._query_slots.run(
             limits.MAX_FANOUT_QUERIES, caller_queue_class(), self._gather(path, query, recipients)
         )
         return FanoutResult(

@@ -28,9 +28,9 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 class NodeHealth:
     """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
-    The inputs are aggregated in *spans* of `limits.HEALTH_SPAN` seconds. Two of them come from the analyst's latest
-    report: the baseline latency, which stays valid without the analyst, and the severity of the worst anomaly that no
-    fault explains, which is then unknown.
+    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. Two inputs come from the analyst's
+    latest report: the baseline latency, and the severity of the worst anomaly that no fault explains. While the analyst
+    is not running, the last baseline stays valid and the severity is unknown.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class NodeHealth:
         self._clock = clock
         self._analyst = analyst
         self._reverting = reverting
-        self._machine = HostSampler(folder)
+        self._host_sampler = HostSampler(folder)
         self._saturation = math.nan
         self._baseline_latency = math.nan
         self._spans = HealthTracker(node)
@@ -49,7 +49,7 @@ class NodeHealth:
         self._active_runs: set[str] = set()
         self._fault_in_span = False  # Whether any run was active during the current span.
         self._retried_reverts: set[str] = set()  # The active runs whose revert has failed at least once.
-        # The end time of each, and whether it had trouble.
+        # The end time of each recent revert, and whether it failed at least once.
         self._reverts: deque[tuple[float, bool]] = deque()
 
     @property
@@ -96,24 +96,24 @@ class NodeHealth:
             self._fault_in_span = True
         elif status in _ENDED_STATUSES and event.run in self._active_runs:
             self._active_runs.discard(event.run)
-            had_trouble = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
+            has_failed = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
             self._retried_reverts.discard(event.run)
-            self._reverts.append((self._clock.boot(), had_trouble))
+            self._reverts.append((self._clock.boot(), has_failed))
 
     def _read_saturation(self) -> float:
         """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
         try:
-            utilization = self._machine.read()
+            utilization = self._host_sampler.read()
         except OSError as error:
             LOGGER.warning("cannot read the machine's load: %s", error)
             return math.nan
         return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
 
     def _non_traffic_inputs(self) -> dict[str, float]:
-        troubled = sum(1 for _, had_trouble in self._reverts if had_trouble) + len(self._retried_reverts)
+        failed_reverts = sum(1 for _, has_failed in self._reverts if has_failed) + len(self._retried_reverts)
         reverts = len(self._reverts) + len(self._retried_reverts)
         return {
             "saturation": self._saturation,
             "anomalies": self._analyst.report.max_unexpected_severity,
-            "revert": troubled / reverts if reverts else math.nan,
+            "revert": failed_reverts / reverts if reverts else math.nan,
         }

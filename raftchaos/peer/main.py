@@ -77,13 +77,15 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
     clock = SystemClock()
     try:
         identity = directory.begin_incarnation(settings.name, clock)
-        keys = None
+        tls_identity = None
         if not settings.insecure:
-            keys = PeerIdentity(settings, directory.path, identity.directory, clock, token_text)
+            tls_identity = PeerIdentity(settings, directory.path, identity.directory, clock, token_text)
         machine = ReplicatedState()
         log_clock = LogClock(clock, machine)
-        replica = await _run_unless_stopped(stop_requested, open_replica(settings, directory, machine, keys, log_clock))
-        peer = Peer(settings, directory, replica, machine, clock, log_clock, keys)
+        replica = await _run_unless_stopped(
+            stop_requested, open_replica(settings, directory, machine, tls_identity, log_clock)
+        )
+        peer = Peer(settings, directory, replica, machine, clock, log_clock, tls_identity)
         if eager:
             peer.monitoring.probes.prestart()
         await _serve(settings, peer, stop_requested)

@@ -48,14 +48,14 @@ class PeerReplica(Replica):
     """Returns the node registry. It is empty until the peer's components have been connected."""
 
     def on_peer_connected(self, peer: str) -> None:
-        """Send a peer its last registered start, from which it can tell that its disk was rolled back."""
+        """Send a peer its last registered incarnation, from which it can tell whether its disk was rolled back."""
         node = self.nodes().get(peer)
         if node is not None:
             message = {"type": "last_start", "directory": node.directory, "incarnation": node.incarnation}
             self.network.send(peer, message)
 
     def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
-        """Start a recovery if another peer knows of a start of this one that the data directory does not."""
+        """Start a recovery if another peer knows a later incarnation of this peer than the data directory does."""
         if message["type"] != "last_start":
             super().on_peer_message(peer, message)
             return
@@ -95,7 +95,7 @@ async def open_replica(
     settings: PeerSettings,
     directory: DataDirectory,
     machine: ReplicatedState,
-    keys: PeerIdentity | None,
+    tls_identity: PeerIdentity | None,
     clock: Clock | None = None,
 ) -> PeerReplica:
     """Open or create the replica, without starting it. `clock` timestamps the entries that it appends as leader.
@@ -108,18 +108,20 @@ async def open_replica(
     has_raft_files = identity.member or PeerReplica.exists(directory.path)
     _check_ports(settings, proxies=not has_raft_files)
     if has_raft_files:
-        if keys is not None:
-            keys.resume(identity.cluster)
+        if tls_identity is not None:
+            tls_identity.resume(identity.cluster)
         if settings.observer or settings.join is not None:
             message = (
                 "--join and --observer are ignored: %s says which cluster this peer belongs to, and whether it votes; "
                 "to join another cluster it needs an empty data directory"
             )
             LOGGER.info(message, directory.path)
-        replica = PeerReplica.open(_replica_config(settings, directory, identity.cluster, keys), machine, clock=clock)
+        replica = PeerReplica.open(
+            _replica_config(settings, directory, identity.cluster, tls_identity), machine, clock=clock
+        )
     elif settings.join is not None:
-        answer = await _request_join(settings, identity, keys)
-        config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, keys)
+        answer = await _request_join(settings, identity, tls_identity)
+        config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, tls_identity)
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
         raise UsageError(
@@ -127,16 +129,16 @@ async def open_replica(
         )
     else:
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
-        if keys is not None:
-            keys.found_cluster(cluster)
-        replica = PeerReplica.create(_replica_config(settings, directory, cluster, keys), machine, clock=clock)
+        if tls_identity is not None:
+            tls_identity.found_cluster(cluster)
+        replica = PeerReplica.create(_replica_config(settings, directory, cluster, tls_identity), machine, clock=clock)
         LOGGER.info("founded the cluster %s", cluster)
     directory.mark_raft_files_created()
     return replica
 
 
 async def wait_for_membership(
-    settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, keys: PeerIdentity | None
+    settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, tls_identity: PeerIdentity | None
 ) -> None:
     """Wait until this peer is a voter or an observer. The join is repeated, because the leader may have changed.
 
@@ -156,7 +158,7 @@ async def wait_for_membership(
                     _check_removed(replica)
                 elif not is_admitted(replica, identity) and settings.join is not None:
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
-                        await _request_join(settings, identity, keys)
+                        await _request_join(settings, identity, tls_identity)
     except TimeoutError:
         advice = "start it again" if settings.join is not None else "start it with --join HOST:PORT of one of them"
         raise NoQuorum(
@@ -194,8 +196,10 @@ def _check_removed(replica: PeerReplica) -> None:
         raise removed_error(replica.name)
 
 
-async def _request_join(settings: PeerSettings, identity: StoredIdentity, keys: PeerIdentity | None) -> JoinAnswer:
-    """Send a join request and return the response. With `keys`, also install the certificate in the response.
+async def _request_join(
+    settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
+) -> JoinAnswer:
+    """Send a join request and return the response. With `tls_identity`, also install the certificate in the response.
 
     Raises:
         Refused: If there is no join token and the address is on another machine.
@@ -208,21 +212,25 @@ async def _request_join(settings: PeerSettings, identity: StoredIdentity, keys: 
         api_address=advertised_address(settings.listen, settings.advertise),
         version=VERSION,
         observer=settings.observer,
-        hosts=tuple(keys.hosts) if keys is not None else (),
-        request=keys.certificate_request() if keys is not None and not keys.uses_external_ca else "",
+        hosts=tuple(tls_identity.hosts) if tls_identity is not None else (),
+        request=tls_identity.certificate_request()
+        if tls_identity is not None and not tls_identity.uses_external_ca
+        else "",
     )
-    if keys is None:
+    if tls_identity is None:
         async with Client([settings.join], credentials=Credentials(insecure=True)) as client:
             return await client.join(body)
-    token = keys.join_token()
+    token = tls_identity.join_token()
     if token is not None:
-        answer = await join_with_token(settings.join, token, body, now=keys.now(), trusted=keys.external_authorities())
+        answer = await join_with_token(
+            settings.join, token, body, now=tls_identity.now(), trusted=tls_identity.external_authorities()
+        )
     else:
         # Only the Unix socket is safe, because another user's program may have taken the port.
         socket_only = Credentials(socket=await _find_socket(settings.join))
         async with Client([settings.join], credentials=socket_only) as client:
             answer = await client.join(body)
-    keys.accept_join(answer.cluster, answer.certificate, answer.authorities)
+    tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
 
 
@@ -259,7 +267,7 @@ def _check_ports(settings: PeerSettings, *, proxies: bool) -> None:
 
 
 def _replica_config(
-    settings: PeerSettings, directory: DataDirectory, cluster: str, keys: PeerIdentity | None
+    settings: PeerSettings, directory: DataDirectory, cluster: str, tls_identity: PeerIdentity | None
 ) -> ReplicaConfig:
     identity = directory.identity
     assert identity is not None
@@ -272,5 +280,5 @@ def _replica_config(
         data_dir=directory.path,
         listen=settings.raft_listen,
         advertise=advertised_address(settings.raft_listen, settings.advertise),
-        tls=keys.contexts if keys is not None else None,
+        tls=tls_identity.contexts if tls_identity is not None else None,
     )

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.faults.kubernetes.remote_journal import revert_for_lost_nodes as revert_for_others
+from raftchaos.faults.kubernetes import remote_journal
 from raftchaos.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 from raftchaos.model.state.nodes import Node, NodeStatus
 
@@ -40,14 +40,14 @@ async def revert_for_lost_nodes(
             continue
         live_nodes = {node_name for node_name, node in registry.items() if node.status is not NodeStatus.FAILED}
         try:
-            for note, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
+            for undo_record, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
                 if problem:
-                    log.warning("cannot revert the change that %s records for a lost node: %s", note, problem)
+                    log.warning("cannot revert the change that %s records for a lost node: %s", undo_record, problem)
                 else:
-                    log.info("reverted the change that %s records for a lost node", note)
+                    log.info("reverted the change that %s records for a lost node", undo_record)
         except (RaftchaosError, OSError) as error:  # The next iteration retries.
             log.warning("cannot list the changes that lost nodes have left in Kubernetes: %s", error)
 
 
 def _revert(live_nodes: set[str]) -> dict[str, str]:
-    return revert_for_others(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)
+    return remote_journal.revert_for_lost_nodes(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)

@@ -1,8 +1,8 @@
 """Connects the probe process, the load process and the analyst to the components that use their results.
 
-Traffic is passed around in *traffic buckets*, each of which holds the serialized statistics of one second.
-
-Steady-state probes, hooks and notifiers share the probe process through `ProbeMultiplexer`.
+`Monitoring` creates and connects these components. Traffic passes between them in *traffic buckets*, each of which
+holds the serialized statistics of one second. `ProbeMultiplexer` lets steady-state probes, hooks and notifiers share
+the probe process.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Monitoring:
         settings: PeerSettings,
         peer: PeerContext,
         clock: Clock,
-        counts: PeerCounters,
+        counters: PeerCounters,
         proxy: ProxySupervisor,
         *,
         reverting: Callable[[], Sequence[str]],
@@ -101,15 +101,15 @@ class Monitoring:
         data_dir = settings.data_dir
         self._peer = peer
         self._bucket_listener = on_bucket
-        self._live_events = LiveEvents(counts)
+        self._live_events = LiveEvents(counters)
         self.analyst = AnalystProcess(data_dir, settings.name, clock)
         self.health = NodeHealth(settings.name, data_dir, clock=clock, analyst=self.analyst, reverting=reverting)
-        permissions = _probe_permissions(settings)
-        self.probes = ProbeProcess(clock, permissions, self._on_probe_result)
+        policy = _probe_policy(settings)
+        self.probes = ProbeProcess(clock, policy, self._on_probe_result)
         self.probe_multiplexer = ProbeMultiplexer(self.probes.set_probes)
         self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
         self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
-        self.load = LoadProcess(clock, permissions, self.analytics_feed.on_load)
+        self.load = LoadProcess(clock, policy, self.analytics_feed.on_load)
         self._sample_reporter = SampleReporter(
             peer,
             set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
@@ -167,6 +167,6 @@ class Monitoring:
         return self._peer.clock.wall() if run is None else run.ended_ms / 1000
 
 
-def _probe_permissions(settings: PeerSettings) -> ProbePolicy:
+def _probe_policy(settings: PeerSettings) -> ProbePolicy:
     """Return the restrictions that this peer imposes on the probes and loads of experiments."""
     return ProbePolicy(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)

@@ -26,6 +26,11 @@ from raftchaos.core.ports.api_backend import PeerHealth
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
+_LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
+_LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
+_DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
+_DISK_TIMEOUT_SECONDS: Final = 5.0  # A slower disk check marks the node as degraded.
+
 _TEST_ALLOCATION_BYTES: Final = 256 * 1024
 """The size of a test allocation, which is the only way to detect an exhausted quota."""
 _SLOW_SYNC_STREAK: Final = 3
@@ -38,7 +43,7 @@ class DiskHealth:
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._raft_dir = data_dir / "raft"
-        # Keeping it open prevents the reuse of its inode.
+        # Keeping the directory open prevents the reuse of its inode, so that a replacement is detected.
         self._raft_dir_fd = os.open(self._raft_dir, os.O_RDONLY | os.O_DIRECTORY)
         self._sync_fd = -1  # An unnamed file, whose single byte is written and synced like a Raft vote.
         self._sync_seconds = deque([0.0], _SLOW_SYNC_STREAK)
@@ -90,12 +95,6 @@ class DiskHealth:
         self._sync_fd = -1
         if sync_fd >= 0:
             os.close(sync_fd)
-
-
-_LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
-_LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
-_DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
-_DISK_TIMEOUT_SECONDS: Final = 5.0  # A slower disk check marks the node as degraded.
 
 
 class EventLoopLag:

@@ -88,9 +88,8 @@ class ReportStore:
         self._load_seconds: dict[str, deque[TrafficSecond]] = {}  # By task.
         self._proxy_times = BucketClock(PROXY_BUCKET_LAG_MS)
         self._load_times = BucketClock(LOAD_BUCKET_LAG_MS)
-        self._baseline_operations: deque[list[Operation]] = deque(
-            maxlen=BASELINE_SECONDS
-        )  # From the last seconds without a task.
+        # The operations of the last seconds without a task.
+        self._baseline_operations: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
         self._operations: dict[str, TaskOperations] = {}  # By task.
         self._previous_tasks: frozenset[str] = frozenset()  # The tasks that existed at the previous bucket.
         self._targets: dict[str, TargetsByRun] = {}  # By task.
@@ -103,9 +102,8 @@ class ReportStore:
         tasks = self._peer.machine.state.tasks
         previous_tasks = self._previous_tasks
         self._previous_tasks = frozenset(tasks)
-        if previous_tasks and previous_tasks.isdisjoint(
-            tasks
-        ):  # All previous tasks have ended, though a new one may have begun.
+        if previous_tasks and previous_tasks.isdisjoint(tasks):
+            # All previous tasks have ended, though a new one may have begun.
             self._proxy_seconds.clear()  # Traffic under faults is no baseline for the next task.
         if not tasks:
             self._load_seconds.clear()
@@ -228,7 +226,7 @@ class ReportStore:
                 except Exception as error:  # noqa: BLE001 - one task's data could otherwise crash every peer
                     LOGGER.error("what this node has seen of the task %s is lost for its report: %r", task, error)
 
-    def _summarize(self, observations: _TaskObservations, longest: int) -> TaskRecord:
+    def _summarize(self, observations: _TaskObservations, max_seconds: int) -> TaskRecord:
         runs = (
             replace(run, targets=observations.targets.get(run.id, ()))
             for run in observations.state.runs_of(observations.task)
@@ -241,7 +239,7 @@ class ReportStore:
             observations.ended_ms,
             observations.samples,
             observations.seconds,
-            longest,
+            max_seconds,
         )
         return replace(summary, operations=observations.operations)
 

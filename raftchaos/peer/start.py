@@ -56,9 +56,9 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             with contextlib.suppress(OSError, RaftchaosError):
                 restore_journal(directory.path)
             with contextlib.suppress(OSError):  # The peer retries later, and reports the error then.
-                # It immediately reverts the faults that a killed peer left behind.
+                # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
-            # Imports create long-lived objects, and collecting would take a seventh of the time.
+            # Imports create long-lived objects, and garbage collection would take a seventh of the import time.
             gc.disable()
             from raftchaos.peer.main import run
 

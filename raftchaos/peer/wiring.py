@@ -74,10 +74,10 @@ class Peer:
         machine: ReplicatedState,
         clock: Clock,
         log_clock: LogClock,
-        keys: PeerIdentity | None,
+        tls_identity: PeerIdentity | None,
     ) -> None:
         assert directory.identity is not None
-        self._keys = keys
+        self._tls_identity = tls_identity
         self._settings = settings
         self._directory = directory
         self._identity = directory.identity
@@ -87,6 +87,7 @@ class Peer:
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
         name = settings.name
         data_dir = settings.data_dir
+        # The registry and the Raft configuration index at the last update of the members' addresses.
         self._address_inputs: tuple[object, int] = ({}, 0)
         self.counts = PeerCounters()
         peer = PeerContext(
@@ -178,12 +179,12 @@ class Peer:
             analytics_feed=monitoring.analytics_feed,
             node_health=monitoring.health,
             audit_file=self.reporting.audit,
-            identity=keys,
+            identity=tls_identity,
             lease=self.lease_renewer.lease,
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
         )
-        self._certificate_manager = None if keys is None else CertificateManager(keys, peer)
+        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer)
         self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods)
         self.pod_replacements = PodReplacementFinder(
             peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
@@ -257,7 +258,7 @@ class Peer:
         await self.proxies.open(self._settings.proxies)
         advertise = self._settings.advertise
         hosts = frozenset(name.lower() for name in (host, advertise, socket.gethostname()) if name)
-        tls = self._keys.contexts.api if self._keys is not None else None
+        tls = self._tls_identity.contexts.api if self._tls_identity is not None else None
         access_policy = ListenerPolicy(insecure=tls is None, hosts=hosts, metrics_allow=self._settings.metrics_allow)
         await self.api.start(host, port, access_policy, tls)
         try:
@@ -299,7 +300,7 @@ class Peer:
                 group.create_task(self._show_join_hint())
 
     async def _join_and_register(self) -> None:
-        await wait_for_membership(self._settings, self._directory, self.replica, self._keys)
+        await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)
         await self.registration.run()
 
     async def _show_join_hint(self) -> None:

@@ -91,7 +91,7 @@ class Prober(ABC):
         """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
 
     def pending_operation(self) -> PendingOperation | None:
-        """Return what the probe is waiting for, or None if that is the service. Only then is a timeout its fault."""
+        """Return what the probe is waiting for, or None if a timeout should be blamed on the service."""
         return None
 
     async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.
@@ -103,7 +103,7 @@ class _CpuLimitInterrupt(BaseException):
 
 
 def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
-    """Call a function, and interrupt it after `limits.PROBE_JUDGING` seconds of CPU time.
+    """Call a function, and interrupt it after `limits.PROBE_CHECK_CPU_SECONDS` seconds of CPU time.
 
     A JSONPath query can take very long on an untrusted response. The limit uses a signal, so it works only in the main
     thread.

@@ -1,9 +1,7 @@
-"""The communication between the main process and its child processes for probes and loads.
+"""The messages and the channel between the main process and its child processes for probes and loads.
 
 The two sides exchange framed records over a socket. The main process sends assignments, each of which replaces the
 previous one. A child process sends results, and at least one message per second as a heartbeat.
-
-The records in this module are the messages that the two sides exchange.
 """
 
 from __future__ import annotations
@@ -25,6 +23,9 @@ from raftchaos.records.wire import FrameError
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
+
+CheckOutcome = Literal["ok", "bad", "unknown"]
+"""The probe passed, the probe failed, or the probe could not determine the state of the service."""
 
 _READ_BYTES: Final = 65_536
 _TICK_MARGIN_SECONDS: Final = 0.001
@@ -71,10 +72,6 @@ class MainProcessChannel:
         while True:
             await asyncio.sleep(1 + _TICK_MARGIN_SECONDS - time.time() % 1)
             self.send(make_report())
-
-
-CheckOutcome = Literal["ok", "bad", "unknown"]
-"""The probe passed, the probe failed, or the probe could not determine the state of the service."""
 
 
 class ProbeResult(Record, frozen=True):

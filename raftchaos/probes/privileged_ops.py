@@ -17,8 +17,7 @@ import psutil
 from msgspec import convert
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url
-from raftchaos.kubernetes import list_pods as pods_with
+from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
 from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
@@ -60,7 +59,7 @@ class PrivilegedOperation:
             if isinstance(parameters, ProcessParameters):
                 return await self._thread.run(count_processes, parameters.name, parameters.command_line)
             if isinstance(parameters, KubernetesParameters):
-                return await self._thread.run(list_pods, parameters)
+                return await self._thread.run(list_pod_statuses, parameters)
             if isinstance(parameters, WebParameters):
                 return await self._thread.run(read_secret_headers, self._policy.secret_dir, parameters)
         except RaftchaosError as error:
@@ -110,9 +109,9 @@ def count_processes(name: str | None, command_line: str | None) -> int:
     return match_count
 
 
-def list_pods(parameters: KubernetesParameters) -> list[Json]:
+def list_pod_statuses(parameters: KubernetesParameters) -> list[Json]:
     """Return the selected pods, reduced to their status and the metadata that the probe needs."""
-    selected_pods = pods_with(Kubernetes(in_cluster_url()), parameters.namespace, parameters.selector or {})
+    selected_pods = list_pods(Kubernetes(in_cluster_url()), parameters.namespace, parameters.selector or {})
     return [{"metadata": _minimal_metadata(pod["metadata"]), "status": pod["status"]} for pod in selected_pods]
 
 

@@ -33,7 +33,7 @@ class HttpResponse(NamedTuple):
     headers: CIMultiDict[str]
     """The headers. A name can occur several times, as Set-Cookie does."""
     text: str
-    """The first `limits.PROBE_BODY` bytes of the body, decoded."""
+    """The first `limits.MAX_PROBE_BODY_BYTES` bytes of the body, decoded."""
     is_complete: bool
     """Whether `text` is the entire body."""
 

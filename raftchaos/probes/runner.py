@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec import convert
 
-from raftchaos.model.probes import probe_type as declared
+from raftchaos.model.probes import probe_type
 from raftchaos.model.state.probe_failures import (
     MeasurementFailure,
     MeasurementTimeout,
@@ -101,10 +101,10 @@ def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Pr
     """
     if probe.type not in PROBERS:
         return _UnsupportedProber()
-    probe_type = declared(probe.type)
+    definition = probe_type(probe.type)
     try:
-        parameters = convert(probe.parameters, probe_type.parameters)
-        expect = convert(probe.expect, probe_type.expect)
+        parameters = convert(probe.parameters, definition.parameters)
+        expect = convert(probe.expect, definition.expect)
     except ValueError:
         return _UnsupportedProber()
     if isinstance(access, ProbePolicy):

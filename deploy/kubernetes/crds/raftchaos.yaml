@@ -1087,7 +1087,7 @@ spec:
             - rule: '!has(self.targetPods) || !has(self.targetServices)'
               message: targetPods or targetServices, not both
           status:
-            description: What came of it. The cluster of peers knows the truth; this mirrors it.
+            description: The state of the experiment, mirrored from its task in the raftchaos cluster.
             type: object
             properties:
               phase:
@@ -1163,7 +1163,7 @@ spec:
                 description: For `kubectl wait`.
                 type: array
                 items:
-                  description: Something that is so, or is not.
+                  description: One aspect of the state of the experiment, as a Kubernetes condition.
                   type: object
                   required:
                   - type

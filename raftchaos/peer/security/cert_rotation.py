@@ -225,7 +225,7 @@ class CertificateManager:
         state = self._peer.state
         name = self._identity.name
         reported = state.access.identities.get(name)
-        # A CA is reported only once its key is here, so that it signs only when losing its creator cannot lose the key.
+        # A voter reports a CA only once it has the key, so a CA never signs while a single machine holds its key.
         trusts = sorted(fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys)
         issuer = self._identity.fingerprint
         is_up_to_date = reported is not None and (list(reported.trusts), reported.issuer) == (trusts, issuer)

@@ -87,7 +87,7 @@ class HttpStore(Store):
                     group.create_task(self._read_records(numbers, counts, echo_count))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
-        return _infer_copies(+counts)
+        return _infer_copies(+counts)  # The unary plus drops the records that were not found.
 
     async def _read_records(self, numbers: Iterator[int], counts: Counter[int], echo_count: int) -> None:
         """Read the records in `numbers` one by one, and store in `counts` how often each is mentioned.

@@ -100,13 +100,12 @@ class KafkaStore(PooledStore):
     async def write(self, number: int) -> int:
         batch = _encode_batch(f"{self.audit_id}-{number}".encode())
         acks = 1 if self.url_parts.query == "acks=1" else -1
+        # The fields are the transactional ID (none), the required acknowledgments (-1 for all) and the timeout.
         header = struct.pack(">hhi", -1, acks, int(1000 * self.load.timeout_seconds))
         async with self.pooled_connection() as connection:
-            (
-                await _send_request(
-                    connection, _PRODUCE_API, header + self._encode_partition(len(batch).to_bytes(4) + batch)
-                )
-            ).read_partition_header()
+            request = header + self._encode_partition(len(batch).to_bytes(4) + batch)
+            response = await _send_request(connection, _PRODUCE_API, request)
+            response.read_partition_header()
         return 0
 
     async def read(self, last_number: int) -> list[int]:

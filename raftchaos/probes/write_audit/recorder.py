@@ -1,4 +1,8 @@
-"""The write audit of one load on one node: records each write, and reads the records back after the faults."""
+"""The write audit of one load on one node: records each write, and reads the records back after the faults.
+
+The load writes numbered records to a data store. Comparing them with the log of writes reveals confirmed writes that
+were lost, duplicated or reordered.
+"""
 
 from __future__ import annotations
 
@@ -216,9 +220,8 @@ class WriteAuditRecorder:
             raise StoreOperationError(SenderWithoutLease())
         await self._read_store.close()  # An old connection may lead to a server that has since been demoted.
         numbers = await self._read_store.read(last_number)
-        return self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order), max(
-            numbers, default=0
-        )
+        findings = self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order)
+        return findings, max(numbers, default=0)
 
 
 def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:

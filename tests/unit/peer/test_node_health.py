@@ -26,7 +26,7 @@ async def test_a_machine_that_has_no_file_left_to_open_leaves_its_fullness_unkno
     def full() -> dict[str, float]:
         raise OSError(24, "Too many open files")
 
-    monkeypatch.setattr(health._machine, "read", full)
+    monkeypatch.setattr(health._host_sampler, "read", full)
     counts = {"type": {"request": (10, 0)}}
     health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
     clock.now += limits.HEALTH_SAMPLE_SECONDS

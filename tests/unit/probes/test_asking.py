@@ -354,10 +354,10 @@ async def test_files(public: Path) -> None:
 async def test_a_look_that_does_not_end_proves_nothing(monkeypatch: pytest.MonkeyPatch, public: Path) -> None:
     go = threading.Event()
     blocking = (
-        (privileged_ops, "count"),
-        (local, "public_file"),
-        (privileged_ops, "pods_with"),
-        (privileged_ops, "with_secrets"),
+        (privileged_ops, "count_processes"),
+        (local, "read_public_file"),
+        (privileged_ops, "list_pods"),
+        (privileged_ops, "read_secret_headers"),
     )
     for where, name in blocking:
         monkeypatch.setattr(where, name, lambda *_: go.wait())

@@ -144,14 +144,14 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
     """The kernel sends from the first one then."""
     code = """if True:
         import socket
-        from raftchaos.probes.base import Allowed
-        from raftchaos.probes.unprivileged_ops import Closed, connecting
+        from raftchaos.probes.base import ProbePolicy
+        from raftchaos.probes.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
             for host in ("192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"):
-                connecting(host, 7480, Allowed()).close()
+                start_connect(host, 7480, ProbePolicy()).close()
                 try:
-                    connecting(host, 7480, Allowed(closed=frozenset([7480])))
-                except Closed:
+                    start_connect(host, 7480, ProbePolicy(blocked_ports=frozenset([7480])))
+                except AddressBlockedError:
                     print("closed")
     """
     assert printed_with_addresses(code, "192.0.2.1", "192.0.2.2").split() == 3 * ["closed"]
@@ -161,13 +161,13 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
 def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
     code = """if True:
         import socket
-        from raftchaos.probes.base import Allowed
-        from raftchaos.probes.unprivileged_ops import Closed, connecting
+        from raftchaos.probes.base import ProbePolicy
+        from raftchaos.probes.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
-            connecting("169.254.169.254", 7480, Allowed(link_local=True)).close()
+            start_connect("169.254.169.254", 7480, ProbePolicy(allow_link_local=True)).close()
             try:
-                connecting("169.254.169.254", 7480, Allowed())
-            except Closed as error:
+                start_connect("169.254.169.254", 7480, ProbePolicy())
+            except AddressBlockedError as error:
                 print(error)
     """
     assert "only a peer with probe-link-local may contact" in printed_with_addresses(code, "169.254.169.254")
