@@ -29,8 +29,8 @@ from raftchaos.core.fsm.task_history import (
     SpanGrid,
     TaskRecord,
     TaskWithRuns,
-    merge_operations,
     merge_probes,
+    merge_recorded_operations,
     merge_traffic,
 )
 from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
@@ -223,7 +223,7 @@ def _assemble_report(
             spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES
         ),
         probes=() if submission is None else merge_probes(spans, submission, records),
-        operations=merge_operations(operation for record in records for operation in record.operations),
+        operations=merge_recorded_operations(operation for record in records for operation in record.operations),
         anomalies=None,
         nodes=tuple(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)

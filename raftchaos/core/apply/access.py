@@ -30,6 +30,8 @@ _FINGERPRINT_LENGTH: Final = 64
 _HEXADECIMAL: Final = frozenset("0123456789abcdef")
 _Token = TypeVar("_Token", ApiToken, JoinToken)
 
+_ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; start them, or remove them"
+
 
 def create_token(transaction: Transaction, command: commands.CreateToken) -> CommandResult:
     """Issue an API token to a caller."""
@@ -251,9 +253,6 @@ def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
     revoked[directory] = transaction.context.index
     identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
     transaction.access = replace(transaction.access, revoked=revoked, identities=identities)
-
-
-_ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; start them, or remove them"
 
 
 def _name_taken_hint(name: str) -> str:

@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftchaos.core.apply import access, halts, nodes, outbox, runs, schedules, tasks
-from raftchaos.core.apply import explore as apply_explore
+from raftchaos.core.apply import access, explore, halts, nodes, outbox, runs, schedules, tasks
 from raftchaos.core.apply.transaction import EntryContext, Transaction
 from raftchaos.core.fsm import commands, results
 from raftchaos.core.fsm.commands import Command
@@ -43,8 +42,8 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.ReplacePods: tasks.replace_pods,
     commands.WindDownTask: tasks.wind_down_task,
     commands.JudgeStep: tasks.record_step_evaluation,
-    commands.RecordFindings: apply_explore.record_findings,
-    commands.EndSearch: apply_explore.end_search,
+    commands.RecordFindings: explore.record_findings,
+    commands.EndSearch: explore.end_search,
     commands.WatchRecovery: tasks.watch_recovery,
     commands.FinishTask: tasks.finish_task,
     commands.PlanRuns: runs.plan_runs,

@@ -1,4 +1,8 @@
-"""Handlers for the commands that record the findings of an exploration and end it."""
+"""Handlers for the commands that record the findings of an exploration and end it.
+
+An *exploration* is a task that searches for weak spots. Its state is stored in `Task.searched`. In the findings, `turn`
+is the active *global fault*, which affects all requests, and `cells` are the results of the fault sets.
+"""
 
 from __future__ import annotations
 

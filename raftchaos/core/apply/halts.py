@@ -1,4 +1,7 @@
-"""Handlers for the commands that halt the cluster and lift halts."""
+"""Handlers for the commands that halt the cluster and lift halts.
+
+A *halt* is an emergency stop: every fault is reverted, and no new one starts until all halts have been lifted.
+"""
 
 from __future__ import annotations
 

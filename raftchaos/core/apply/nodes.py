@@ -1,7 +1,8 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
 An *incarnation* is one start of a peer. Commands about a node's status name the incarnation, so that a late command
-cannot affect a peer that has restarted since.
+cannot affect a peer that has restarted since. A node's *troubles* are its recent restarts, failures and degraded
+periods, which the evaluation uses to explain breaches.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """A transactional outbox, which keeps notices in the replicated state until every receiver has them.
 
-`apply` adds a notice for each event that must not be missed. The leader delivers it, and `NoticesDelivered` removes it.
-If a leader dies in between, the next one delivers it again, so delivery is at least once, always with the same ID.
-Notices are kept only for receivers that a registered node names, so a cluster without receivers keeps none.
+A *notice* is a message about an event that must not be missed, and a *receiver* (or notifier) is an external system
+such as a webhook. `apply` adds the notices. The leader delivers each one, and `NoticesDelivered` removes it. If a
+leader dies in between, the next one delivers it again, so delivery is at least once, always with the same ID. Notices
+are kept only for receivers that a registered node names, so a cluster without receivers keeps none.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.runs import RunStatus
 
-_MAX_REASON_CODES: Final = 4  # bounds the size of a notice; later reasons only add context
+_MAX_REASON_CODES: Final = 4  # This bounds the size of a notice. Later reasons only add context.
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:

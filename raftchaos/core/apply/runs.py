@@ -1,7 +1,8 @@
 """Handlers for the life cycle of a run.
 
-The leader *plans* a run. A node requests it, and the run is *granted* if the blast radius allows. The node then reports
-it as *active*, and finally as *finished*. A planned run that cannot take place is *skipped*.
+A *run* is one step of a task on one node. The leader *plans* it. A node requests it, and the run is *granted* if the
+blast radius allows. The node then reports it as *active*, and finally as *finished*. A planned run that cannot take
+place is *skipped*.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
 
 _MAX_TARGET_LENGTH: Final = 256  # A target can be a path, a network or a command.
+# Error messages truncate the IDs and names that they quote from a command.
+_MAX_QUOTED_ID_BYTES: Final = 120
+_MAX_QUOTED_NODE_BYTES: Final = 80
 
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
@@ -46,10 +50,14 @@ def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.Om
             else _planning_problem(progress.for_iteration(run_id.iteration), run_id, seconds)
         )
         if run_id is None or problem:
-            return results.refuse(results.REFUSED, f"{results.clip(text, 120)} cannot be planned: {problem}")
+            return results.refuse(
+                results.REFUSED, f"{results.clip(text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
+            )
         slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
         if slot in filled_slots:
-            return results.refuse(results.REFUSED, f"{results.clip(text, 120)} cannot be planned: it is listed twice")
+            return results.refuse(
+                results.REFUSED, f"{results.clip(text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
+            )
         filled_slots.add(slot)
         planned[run_id] = float(seconds)
     if not planned:
@@ -192,7 +200,8 @@ def _check_start_request(
         return results.refuse(results.HALTED, "the cluster is halted")
     if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
         return results.refuse(
-            results.REFUSED, f"this incarnation of {results.clip(command.node, 80)} is not registered"
+            results.REFUSED,
+            f"this incarnation of {results.clip(command.node, _MAX_QUOTED_NODE_BYTES)} is not registered",
         )
     if node.status is not NodeStatus.ACTIVE:
         return results.refuse(results.REFUSED, f"{node.name} is {node.status}", retryable=True)

@@ -153,7 +153,10 @@ def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
 
 
 def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
-    """Keep the newest `count` firings. Those with unfinished tasks go last, as the concurrency policy needs them."""
+    """Keep the newest `count` firings.
+
+    Firings with unfinished tasks are dropped last, because the concurrency policy needs them.
+    """
     retained = list(firings)
     while len(retained) > count:
         retained.remove(next((firing for firing in retained if firing.task not in transaction.tasks), retained[0]))

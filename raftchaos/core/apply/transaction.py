@@ -102,6 +102,7 @@ class Transaction:
         self.access = base.access
         self.notices_dropped = base.notices_dropped
         self.leadership = (base.term, base.leader, base.leader_ms)
+        """The term, the name of its leader, and the time at which that leader announced itself."""
         self.events: list[Event] = []
         self._tables: dict[str, CopyOnWriteDict[Any, Any]] = {}
 
@@ -194,3 +195,4 @@ class Transaction:
 TABLE_NAMES: Final = frozenset(
     name for name, kind in Transaction.__annotations__.items() if kind.startswith(CopyOnWriteDict.__name__)
 )
+"""The names of the dicts of the state that a transaction wraps on first use."""

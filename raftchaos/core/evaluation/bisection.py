@@ -1,6 +1,6 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
-The *stages* of a search are consecutive steps of the orchestration, in order of increasing strength. The weakest stage
+The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. The weakest stage
 runs first. The stride then doubles until a stage breaks the service. Finally, the range between the strongest stage
 that the service survived and the weakest one that broke it is halved until they are adjacent.
 """

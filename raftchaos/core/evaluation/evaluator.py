@@ -1,8 +1,8 @@
 """The leader's evaluation of the steady state of all tasks, based on the samples that the nodes send.
 
-A task has three phases: the baseline (`Phase.BEFORE`), the faults (`Phase.CHAOS`) and recovery (`Phase.AFTER`). The
-planner asks the evaluator three questions: whether the task may proceed (`assess_health`), how the service fared in a
-fault window (`window_outcome`), and what to record about the whole task (`evaluate`).
+A task has three phases: the baseline (`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery
+(`ProbePhase.AFTER`). The planner asks the evaluator three questions: whether the task may proceed (`assess_health`),
+how the service fared in a fault window (`window_outcome`), and what to record about the whole task (`evaluate`).
 
 A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
 outcome is unclear, as it is for a step that never became active. The outcome is written to the log as soon as the step
@@ -122,7 +122,7 @@ class WindowOutcome(NamedTuple):
 class Evaluator:
     """The interface through which the planner learns about the service of a task.
 
-    This base class has no samples and never objects, which is what a dry run needs.
+    This base class has no samples and never reports a problem, which is what a dry run needs.
     """
 
     def assess_health(self, task: Task) -> HealthAssessment:
@@ -149,7 +149,7 @@ class Evaluator:
 def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
     """Return the phase of a task, and the time from which samples count toward its current health.
 
-    The time between two steps also belongs to `Phase.AFTER`.
+    The time between two steps also belongs to `ProbePhase.AFTER`.
     """
     if not task.may_have_injected:
         return ProbePhase.BEFORE, max(task.approved_ms, task.resting_ms)

@@ -1,4 +1,4 @@
-"""Summarize to which faults a service was exposed, and how it fared. The summaries accompany a verdict."""
+"""Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict."""
 
 from __future__ import annotations
 

@@ -21,6 +21,7 @@ _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
     "file_descriptors": ("files", _REQUIRED_SHARE),
     "memory_pressure": ("memory", _REQUIRED_SHARE),
 }
+"""The resource that each type of fault consumes, and the share of the requested amount that it must reach."""
 
 
 def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:

@@ -1,8 +1,8 @@
-"""Anytime-valid tests of whether a set of faults breaks a service, or holds.
+"""Anytime-valid tests of whether a set of faults breaks a service or is harmless ("holds").
 
 The tests use testing by betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of
-factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality it ever reaches 1/r with
-probability at most r, so a test may be evaluated after every observation.
+factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality, the probability that it ever
+reaches 1/r is at most r, so a test may be evaluated after every observation.
 
 - The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
 - The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
@@ -27,7 +27,9 @@ BET_FRACTIONS: Final = (0.35, 0.95)
 _ALPHA_SPENDING_SPREAD: Final = 8
 """The number of initial tests that share the first half of the error budget."""
 _MAX_BLOCKS: Final = 300
+"""The number of blocks after which a paired test is abandoned."""
 _MAX_LOOKAHEAD_BLOCKS: Final = 30
+"""The limit of the estimate of how many more blocks a paired test needs."""
 
 # The futility score is a heuristic. Abandoning a test cannot cause a false finding, so it needs no guarantee.
 _MAX_FUTILITY_SCORE: Final = 5.0

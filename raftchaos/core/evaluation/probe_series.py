@@ -55,7 +55,9 @@ _MAX_RESPONSE_TIMES: Final = 10_000
 """The number of response times that are kept."""
 
 _FAILED_REQUEST: Final = Measurement(0, 0, total=1, bad=1)
+"""The outcome of stalled seconds whose requests failed."""
 _NO_REQUEST: Final = Measurement(0, 0, total=0)
+"""The outcome of stalled seconds whose requests are still waiting."""
 
 ObjectiveFactory = Callable[[], list[Objective]]
 """Creates the objectives of a probe for a new window."""

@@ -40,7 +40,7 @@ _MIN_EVIDENCE_SECONDS: Final = 3
 _MIN_MISSED_REQUESTS: Final = 5
 """The number of requests that would normally arrive in a pause. Fewer than 1% of such pauses occur by chance."""
 MAX_BREAKER_PAUSE_SECONDS: Final = 5
-"""The longest pause that is required to recognize a circuit breaker. A rate that needs a longer one is too low."""
+"""The longest pause that the test for a circuit breaker looks for. A rate that needs a longer pause is too low."""
 
 
 class AssertionFinding(NamedTuple):

@@ -1,7 +1,7 @@
 """Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
 
-An objective allows a share of bad requests and one outage or burst of errors of limited length. The result for a window
-has three values, and uncertainty counts against the verdict that would claim something:
+An objective allows a share of bad requests and one outage or burst of errors of limited length. In each window it is
+met, breached or inconclusive. Both a breach and a pass have to be proven:
 
 `Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
 significant.
@@ -118,7 +118,7 @@ class Objective:
     _staleness_ms = MAX_INT64
     """The age at which the last measurement no longer describes the present."""
     _longest_stall_ms = 0
-    """The most by which a response was slower than the slowest one of the baseline, less the jitter."""
+    """The longest time by which a response exceeded the baseline's slowest one, minus `_LATENCY_JITTER_MS`."""
     _baseline_latency_ms = 0
     """The longest response time in the baseline."""
 
@@ -386,7 +386,7 @@ class PolledObjective(Objective):
     """The objective of a probe that sends one request at a time."""
 
     def __init__(self, probe: ResolvedProbe, allowed_share: float) -> None:
-        # The next request follows within the probe's interval, or after the previous one has timed out.
+        # A measurement covers up to two of the probe's intervals, plus the time for which its request may hang.
         super().__init__(
             probe, allowed_share, int(2000 * probe.interval_seconds), timeout_ms=int(1000 * probe.timeout_seconds)
         )

@@ -1,16 +1,13 @@
 """Per-second accounting of client traffic, both through the proxies and from the loads of a task.
 
-`ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
-probes, and shows when their connection pools have recovered.
+The module has three parts:
 
-On each node, `sample_from_bucket` turns one second of traffic into a sample for a traffic probe.
-
-The sample has a pair (total, bad) for each objective, in the order `errorShareBelow`, `latency`,
-`requestsPerSecondAbove`.
-
-`StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it.
-
-Individual requests are not traced. A sample says only how many requests are pending, and how old the oldest one is.
+- `sample_from_bucket` runs on each node, and turns one second of traffic into a sample for a traffic probe. The sample
+  has a pair (total, bad) for each objective, in the order `errorShareBelow`, `latency`, `requestsPerSecondAbove`.
+- `ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
+  probes, and shows when their connection pools have recovered.
+- `StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it. It has to
+  estimate, because a sample says only how many requests are pending, and how old the oldest one is.
 """
 
 from __future__ import annotations
@@ -35,6 +32,11 @@ from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.records.record import from_plain
 
 _MAX_STORED_SECONDS: Final = 6 * 3600
+
+_LONG_POLL_SECONDS: Final = 10.0
+"""A service whose requests wait this long without any fault is assumed to use long polling."""
+_BACKLOG_BASELINE_SECONDS: Final = 5
+"""The number of seconds before a window from which the usual number of pending requests is taken."""
 
 
 class ClientTraffic:
@@ -171,12 +173,6 @@ def _counts_per_objective(traffic: RequestTotals, expect: TrafficExpected) -> tu
     if expect.requests_per_second_above is not None:
         pairs.append((traffic.requests, traffic.errors))
     return tuple(pairs)
-
-
-_LONG_POLL_SECONDS: Final = 10.0
-"""A service whose requests wait this long without any fault is assumed to use long polling."""
-_BACKLOG_BASELINE_SECONDS: Final = 5
-"""The number of seconds before a window from which the usual number of pending requests is taken."""
 
 
 class _Backlog(NamedTuple):

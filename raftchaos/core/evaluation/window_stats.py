@@ -1,7 +1,7 @@
 """Streaming statistics of one probe in one window: coverage, errors, outages, bursts and recovery.
 
 `WindowStats` consumes measurements in chronological order. It only describes them; `raftchaos.core.evaluation.slo`
-decides whether they meet an objective. The terms are:
+decides whether they meet an objective. The module uses these terms:
 
 A measurement is *served* if at least half of its requests were good, and *unhealthy* if its share of bad requests
 exceeds the allowed share.

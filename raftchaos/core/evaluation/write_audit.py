@@ -128,7 +128,7 @@ class WriteAuditEvaluator:
 
 
 def _defective_writes(reports: Sequence[_WriteLogReport], field: str, on_ms: int) -> DefectiveWrites | None:
-    """Combine the writes in one field of the reports' findings, timed from `start_ms`, or return None."""
+    """Combine the writes in one field of the reports' findings, timed from `on_ms`, or return None."""
     affected = [(report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count]
     if not affected:
         return None

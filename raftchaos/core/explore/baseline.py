@@ -73,9 +73,8 @@ class Baseline(Struct, array_like=True):
         """
         if outcome.result in (ResponseClass.FAILED, ResponseClass.LATE):
             return outcome
-        fingerprint = outcome.fingerprint + (
-            outcome.result is ResponseClass.LOOKS_WRONG
-        )  # Only an ordinary response has 0.
+        # Adding 1 for a suspicious response ensures that only an ordinary response has the fingerprint 0.
+        fingerprint = outcome.fingerprint + (outcome.result is ResponseClass.LOOKS_WRONG)
         if control:
             self.fingerprints = [*self.fingerprints, fingerprint][-_KEPT_FINGERPRINTS:]
         matches = self.fingerprints.count(fingerprint)

@@ -1,4 +1,4 @@
-"""The checkpoint from which a new leader resumes a search.
+"""The checkpoint from which a new leader resumes a search for weak spots.
 
 It is stored compressed in `Findings.memory`, and holds the internal state that the user-visible findings lack. The
 outcomes of the previous leader's last trials are unknown, so loading penalizes every statistical test that was in
@@ -27,6 +27,7 @@ from raftchaos.records.record import unpack
 _UNLOGGED_TESTS: Final = 4
 """The number of tests that the previous leader may have started after its last checkpoint."""
 _ASSUMED_TESTS_IF_UNREADABLE: Final = 100
+"""The number of tests that count as spent if the checkpoint cannot be decoded."""
 _MAX_STORED_STREAK: Final = 32
 _COMPRESSION_LEVEL: Final = 1
 

@@ -29,11 +29,18 @@ from raftchaos.model.explore.findings import ArmResult, FaultSet, WeakSpot
 from raftchaos.records.record import pack
 
 _KEPT_DURATIONS: Final = 15
+"""The number of recent durations from which the median of an arm is taken."""
 _LOW_PRIORITY_FAILURE_RATE: Final = 0.2
 """A test progresses slowly if its full set fails in fewer blocks than this share."""
 _MIN_PLANNING_FAILURE_RATE: Final = 0.25
 """The lowest failure rate that is assumed when estimating how many more blocks a test needs."""
 _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
+"""The number of blocks that a new test issues in advance. Each observed block raises the limit by two."""
+
+_MAX_TESTS_PER_ENDPOINT: Final = 5
+_MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
+_FAILURES_PER_BASELINE_RATE: Final = 20
+"""Another endpoint is listed with a weak spot after 1 + (this * its baseline failure rate) failures."""
 
 
 class AlphaBudget(Struct, array_like=True):
@@ -210,12 +217,6 @@ class PairedTestRunner:
     def is_abandoned(self) -> bool:
         """Whether the test has ended without a finding."""
         return self.state.statistic.is_futile or self._fails_without_global_fault
-
-
-_MAX_TESTS_PER_ENDPOINT: Final = 5
-_MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
-_FAILURES_PER_BASELINE_RATE: Final = 20
-"""To be listed with a weak spot, another endpoint needs one failure with it, plus this many times its failure rate."""
 
 
 class WeakSpotConfirmer:

@@ -16,9 +16,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.explore import checkpoint as explore_checkpoint
 from raftchaos.core.explore import summary
 from raftchaos.core.explore.baseline import INITIAL_CONTROLS
+from raftchaos.core.explore.checkpoint import ProxyTotals, encode_checkpoint, load_checkpoint
 from raftchaos.core.explore.confirmation import AlphaBudget, WeakSpotConfirmer
 from raftchaos.core.explore.endpoint import EndpointState
 from raftchaos.core.explore.fault_sets import SearchSpace, without_fault
@@ -42,6 +42,7 @@ _WARM_UP_MS: Final = 10_000
 _ENDPOINT_TIMEOUT_MS: Final = 30_000
 """How long the search waits for endpoints that have too little traffic, or that fail without faults."""
 _IDLE_MS_TO_SETTLE: Final = 2_000
+"""A search ends once it has had no work for this long."""
 
 # A search that injects nothing, or reaches no proxy, ends after enough control trials or enough time.
 _CONTROLS_TO_END_SURVEY: Final = 40
@@ -69,12 +70,15 @@ _EARLY_COVERAGE_RANK: Final = 4
 _LOW_PRIORITY_INTERVAL: Final = 4
 """Meanwhile, they still get trials in one of this many assignments."""
 
+# Each period of a randomization test lasts at least this long, and long enough for this many trials.
 _MIN_TEST_PERIOD_MS: Final = 700
 _TRIALS_PER_TEST_PERIOD: Final = 3
 _MIN_TRAFFIC_SHARE_FOR_GLOBAL_FAULTS: Final = 0.05
 """An endpoint that reaches no other proxy is tested with global faults only if it has this share of all requests."""
 _MAX_SECONDS_TO_DEFER_GLOBAL_FAULTS: Final = 120
+"""Global faults wait for the remaining hold tests only if those are expected to end within this time."""
 _ENCODING_OVERHEAD_BYTES: Final = 64
+"""The space that is reserved for the headers of the cells and the checkpoint in the encoded findings."""
 
 
 class SearchEngine:
@@ -94,7 +98,7 @@ class SearchEngine:
         self._space = space = SearchSpace(exploration)
         for spot in logged.weak_spots:
             space.broken.add(spot.faults)
-        self._checkpoint, endpoints = explore_checkpoint.load_checkpoint(logged, space)
+        self._checkpoint, endpoints = load_checkpoint(logged, space)
         for faults in self._checkpoint.suspicious_sets:
             space.suspicious.add(faults)
         self._rng = SeededRandom(seed, term, self._checkpoint.trials_issued)
@@ -105,9 +109,8 @@ class SearchEngine:
         self._participants = logged.participants
         self._failed = logged.failed
         self._ending = logged.ending
-        self._final_findings = (
-            logged if logged.ending else None
-        )  # Final findings have no checkpoint to rebuild them from.
+        # Final findings are kept as they are, because they have no checkpoint from which to rebuild them.
+        self._final_findings = logged if logged.ending else None
         self._term_base = term << _TRIAL_NUMBER_BITS
         last_number = self._term_base + self._checkpoint.trials_issued
         if logged.memory:
@@ -166,7 +169,7 @@ class SearchEngine:
         active = self._global_faults.active
         for observation in report.proxies:
             if observation.proxy in self._space.faults_at:
-                totals = self._checkpoint.proxies.setdefault(observation.proxy, explore_checkpoint.ProxyTotals())
+                totals = self._checkpoint.proxies.setdefault(observation.proxy, ProxyTotals())
                 totals.requests += observation.requests
                 totals.marked += len(observation.trial_numbers)
                 totals.rewritten += observation.rewritten
@@ -400,7 +403,7 @@ class SearchEngine:
         return seconds
 
     def _check_ending(self) -> ExplorationEndReason:
-        """Return why the search is over, or `Ending.NONE` if it continues."""
+        """Return why the search is over, or `ExplorationEndReason.NONE` if it continues."""
         endpoints = self._endpoints.values()
         warmed_up = self._now_ms - self._started_ms >= _WARM_UP_MS
         controls = [endpoint.baseline.controls for endpoint in endpoints]
@@ -445,7 +448,7 @@ class SearchEngine:
     # ---- Findings
 
     def findings(self) -> Findings:
-        """Return the current findings and a checkpoint, in at most `limits.EXPLORE_FINDINGS` bytes."""
+        """Return the current findings and a checkpoint, in at most `limits.MAX_FINDINGS_BYTES` bytes."""
         if self._final_findings is not None:
             return self._final_findings
         space = self._space
@@ -489,7 +492,7 @@ class SearchEngine:
             suspicious_sets=space.suspicious.sets,
         )
         free_bytes = limits.MAX_FINDINGS_BYTES - len(pack(findings)) - _ENCODING_OVERHEAD_BYTES
-        encoded = b"" if self._ending else explore_checkpoint.encode_checkpoint(checkpoint, endpoints, free_bytes // 3)
+        encoded = b"" if self._ending else encode_checkpoint(checkpoint, endpoints, free_bytes // 3)
         free_bytes -= len(encoded)
         if len(pack(cells)) > free_bytes:
             # A set without a cell is shown as open, so dropping cells never makes a false claim.

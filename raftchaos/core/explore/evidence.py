@@ -63,12 +63,12 @@ class SetEvidence(Struct, array_like=True, gc=False):
     expected_suspicious: float = 0.0
     """The number of suspicious responses that would be expected without faults."""
     reach_probability: float = 1.0
-    """The probability that a request reaches all of the set's proxies, assuming that they are independent. It is below
-    1 only if few requests reach one of them whatever their faults are, as behind a cache.
+    """The probability that a request reaches all of the set's proxies, assuming that they are independent.
+
+    It is below 1 only if few requests reach one of them regardless of their faults, as behind a cache.
     """
     has_global_fault: bool = False
-    """Whether the set includes a global fault. It cannot be observed whether other faults keep a request from that one.
-    """
+    """Whether the set includes a global fault. Masking cannot be observed for those, so it needs more solo trials."""
 
     def observe(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
         """Update the hold test with a request that the set touched.

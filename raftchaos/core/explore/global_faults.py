@@ -28,8 +28,10 @@ _MAX_PHASE_MS: Final = 20_000
 _MAX_TOTAL_ACTIVE_MS: Final = 300_000
 """The longest time for which one global fault is active, summed over all phases."""
 _DEFAULT_DRAIN_MS: Final = 500
+"""The time that trials in flight get to finish before a switch, if the document sets no latency limit."""
 _MAX_DRAIN_MS: Final = 9_000
 _DEFAULT_OVERDUE_MS: Final = 5_000
+"""The time after which a trial counts as hanging, if the document sets no latency limit."""
 
 # A CUSUM detector ends a phase when the failures exceed the expected number by the threshold.
 _ALARM_THRESHOLD: Final = 3.0
@@ -41,6 +43,7 @@ _OVERDUE_ASSIGNMENTS_FOR_ALARM: Final = 3
 _PERIODS_PER_BLOCK: Final = 8
 _MAX_PERIOD_MS: Final = 10_000.0
 _PERIOD_GAP_MS: Final = 300
+"""The time between two periods of a block, in which no global fault is active."""
 _MAX_TEST_BLOCKS: Final = 8
 _MIN_GROWTH_PER_BLOCK: Final = 1.5
 """A test is abandoned when its e-value falls below half of what this growth per block would give."""

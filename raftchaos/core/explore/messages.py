@@ -48,7 +48,7 @@ class EndpointAssignment(Record, frozen=True, array_like=True):
 
 
 class Assignment(Record, frozen=True, omit_defaults=True):
-    """A node's instructions for the next `limits.EXPLORE_TICKET_LIFE` seconds, which replace the previous ones."""
+    """A node's instructions for the next `limits.TRIAL_LIFETIME` seconds, which replace the previous ones."""
 
     endpoints: Annotated[tuple[EndpointAssignment, ...], Meta(max_length=limits.MAX_EXPLORE_ENDPOINTS)] = ()
     global_fault: FaultIndex | None = None

@@ -1,6 +1,7 @@
 """Decides which nodes take part in a search for weak spots, and how long to wait for missing ones.
 
-Each node takes part with those of the search's proxies that it runs.
+A node takes part if it runs one of the search's proxies: the *entry*, which is in front of the service, or a proxy that
+may get faults.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Limits how much of a search's findings the replicated state stores.
+"""Limits how much of a search's findings the replicated state stores, and how often they are written.
 
-When the summary of a finished task is too large, it keeps only the totals and the first weak spots.
+While a search for weak spots runs, `is_write_due` decides when its findings go into the log. Changes that the next
+leader must know are written promptly, and others at a limited byte rate.
 
-While a search runs, changes that the next leader must know are written to the log promptly, and others at a limited
-byte rate.
+When the summary of a finished task is too large, `without_parameters` and `truncate_findings` shrink it, down to the
+totals and the first weak spots.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from raftchaos.model.explore.findings import Exploration, FaultSet, FaultSetStat
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack
+
+MIN_WRITE_INTERVAL_SECONDS: Final = 1.0
+_ROUTINE_BYTES_PER_SECOND: Final = 8 * 1024  # This limits the writes that only update counts.
 
 
 def without_parameters(exploration: Exploration) -> Exploration:
@@ -48,10 +52,6 @@ def truncate_findings(exploration: Exploration, findings: Findings, count: int) 
         replace(exploration, candidates=candidates, known=(), error_texts=()),
         replace(findings, weak_spots=spots, cells=(), reach=(), strains=(), turn=None),
     )
-
-
-MIN_WRITE_INTERVAL_SECONDS: Final = 1.0
-_ROUTINE_BYTES_PER_SECOND: Final = 8 * 1024  # This limits the writes that only update counts.
 
 
 def is_write_due(task: Task, findings: Findings, age_seconds: float) -> bool:

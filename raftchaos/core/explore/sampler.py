@@ -1,8 +1,9 @@
 """Chooses the faults of an endpoint's next coverage trial.
 
-A set of faults is *open* while it needs more trials. The sampler takes the least examined open set from a priority
-queue, and then greedily adds the faults that cover the most open pairs, as in the construction of a covering array. It
-stops before the trial becomes likely to fail or to be late, so that one successful request is evidence for many sets.
+A *trial* is one request with a chosen set of faults, and a *coverage trial* examines many of its subsets at once. A set
+of faults is *open* while it needs more trials. The sampler takes the least examined open set from a priority queue, and
+then greedily adds the faults that cover the most open pairs, as in the construction of a covering array. It stops
+before the trial becomes likely to fail or to be late, so that one successful request is evidence for many sets.
 """
 
 from __future__ import annotations
@@ -30,8 +31,12 @@ _MAX_THROTTLED_SETS: Final = 40
 """The number of throttled sets after which the sampler stops looking for another one for this assignment."""
 _MAX_UNUSED_SETS: Final = 32
 _LIKELY_WEAK_SPOT_BOOST: Final = 6
+"""The factor by which a likely weak spot is sampled more often, until it has been screened."""
 _MEASUREMENT_INTERVAL: Final = 8
 """One in this many trials measures the latency of a single fault, as long as any lacks samples."""
+_MIN_FAILURES_TO_ISOLATE: Final = 3
+_FAILURE_RATE_MARGIN: Final = 0.1
+"""A set no longer shares trials if its failure rate exceeds twice that of the baseline by this much."""
 _TIE_BREAKER_BITS: Final = 20
 _RANK_TOLERANCE: Final = 0.1
 """The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""
@@ -255,8 +260,10 @@ class FaultSampler:
         """Return whether a set may share a trial: it does not fail often, and none of its faults masks another."""
         if evidence.streak >= SCREENING_TRIALS:
             return evidence.has_capacity
-        tolerated_failure_rate = 0.1 + 2 * self.endpoint.baseline.failure_rate
-        fails_often = evidence.failed >= 3 and evidence.failed > evidence.touched * tolerated_failure_rate
+        tolerated_failure_rate = _FAILURE_RATE_MARGIN + 2 * self.endpoint.baseline.failure_rate
+        fails_often = (
+            evidence.failed >= _MIN_FAILURES_TO_ISOLATE and evidence.failed > evidence.touched * tolerated_failure_rate
+        )
         is_masked = evidence.issued >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
         return evidence.has_capacity and not fails_often and not is_masked
 

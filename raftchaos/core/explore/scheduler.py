@@ -1,7 +1,8 @@
-"""Schedules the search across the endpoints of the entry.
+"""Schedules the search for weak spots across the endpoints of the entry, the proxy in front of the service.
 
 The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get trials)
-among them by weight, and decides which endpoints have enough traffic for the search to wait for them.
+among them by weight, and decides which endpoints have enough traffic for the search to wait for them. An *endpoint* is
+a method and a path pattern, and a *family* is a group of similar endpoints that are searched as one.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Summarizes the state of a search for its users.
 
-The summary has a *cell* with the status of each fault and each pair, the *reach* of the trial header at each proxy, and
-the *strains*: faults that multiply retries or concurrent requests.
+The summary of a search for weak spots has three parts. A *cell* is the result of one fault or one pair of faults. The
+*reach* says, for each proxy, whether the header with the trial token arrives there. A *strain* (`LoadAmplification`) is
+a fault that multiplies retries or concurrent requests.
 """
 
 from __future__ import annotations

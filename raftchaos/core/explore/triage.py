@@ -25,7 +25,9 @@ _MIN_ODDS_TO_DIAGNOSE: Final = 0.02
 _MIN_ODDS_TO_TEST: Final = 5.0
 _MAX_ODDS: Final = 1e4
 _ABANDONED_TEST_DISCOUNT: Final = 0.05
+"""The factor on a set's odds for each of its paired tests that was abandoned."""
 _PASSED_DIAGNOSTIC_DISCOUNT: Final = 0.3
+"""The factor on a set's odds for each diagnostic trial that did not reproduce the failure."""
 _MAX_DIAGNOSTICS_PER_FAILURE: Final = 12
 _MAX_ABANDONED_TESTS_PER_SET: Final = 3
 _BACKGROUND_RATE_MARGIN: Final = 0.05

@@ -1,7 +1,8 @@
 """Tracks the trials in flight, and joins what the entry and the other proxies report about each.
 
-The entry reports how a trial's request ended, and the other proxies report that it reached them. These reports may come
-from different nodes, in any order, or not at all. A trial is *closed* when nothing more can be learned about it.
+A *trial* is one request with a chosen set of faults. The *entry*, the proxy in front of the service, reports how that
+request ended, and the other proxies report that it reached them. These reports may come from different nodes, in any
+order, or not at all. A trial is *closed* when nothing more can be learned about it.
 """
 
 from __future__ import annotations

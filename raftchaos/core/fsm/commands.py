@@ -36,6 +36,8 @@ VERSION = 3
 FIRST_RELEASE = "0.1.0"
 """The first release, whose commands every release knows."""
 
+_NO_CALLER: Final = Raw(record.pack(None))
+
 
 class Command(Record, frozen=True):
     """The base class of all commands. The class name determines the `kind`, which tags it on the wire."""
@@ -95,6 +97,7 @@ class UpdateProxies(Command, frozen=True):
     incarnation: Count
     proxies: list[str]
     called: list[str] = field(default_factory=list)
+    """The proxies that clients have used recently."""
 
 
 class NodeFailed(LeaderCommand, frozen=True):
@@ -439,13 +442,11 @@ class NoticesDelivered(Command, frozen=True):
 KINDS: dict[str, type[Command]] = {
     cls.kind: cls for cls in (*Command.__subclasses__(), *LeaderCommand.__subclasses__()) if cls is not LeaderCommand
 }
+"""The class of each command, by its kind."""
 
 
 class UnknownCommandError(RaftchaosError):
     """A command is from another release. The peer must stop, because skipping it would make the replica diverge."""
-
-
-_NO_CALLER: Final = Raw(record.pack(None))
 
 
 class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -14,6 +14,11 @@ from typing import Any, Final
 from raftchaos import limits
 from raftchaos.records.record import pack, unpack
 
+_MAX_GENERATION_ENTRIES: Final = limits.MAX_DEDUP_REQUESTS // 2
+_MAX_GENERATION_BYTES: Final = limits.MAX_DEDUP_BYTES // 2
+CachedResult = tuple[str, bytes]
+"""A request ID and its encoded result."""
+
 
 class RequestIdGenerator:
     """Generates the request IDs of one incarnation. A peer must have only one, since two would collide."""
@@ -31,13 +36,6 @@ class RequestIdGenerator:
 def submission_request_id(task: str) -> str:
     """Return the request ID for the submission of a task."""
     return f"task:{task}"
-
-
-_MAX_GENERATION_ENTRIES: Final = limits.MAX_DEDUP_REQUESTS // 2
-_MAX_GENERATION_BYTES: Final = limits.MAX_DEDUP_BYTES // 2
-
-CachedResult = tuple[str, bytes]
-"""A request ID and its encoded result."""
 
 
 class ResultCache:

@@ -1,4 +1,4 @@
-"""Log time: a wall clock that does not jump while tasks run. The leader stamps entries and plans by it."""
+"""Log time: a wall clock that does not jump while tasks run. The leader uses it for timestamps and planning."""
 
 from __future__ import annotations
 

@@ -22,6 +22,7 @@ from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.hints import HINT_KEYS
 
 MAX_DEFECTS = 100
+"""The number of messages about internal errors that are kept."""
 MIN_CHECKPOINT_INTERVAL = 16
 """The number of entries between two checkpoints of a small state."""
 

@@ -20,8 +20,7 @@ from raftchaos import limits
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.traffic import TrafficProbe
 from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.core.stats.operations import Operation, sort_by_requests
-from raftchaos.core.stats.operations import merge_operations as together
+from raftchaos.core.stats.operations import Operation, merge_operations, sort_by_requests
 from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, decode_totals
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import (
@@ -44,6 +43,23 @@ from raftchaos.records.record import Count, Record
 
 _TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 
+BASELINE_SECONDS: Final = 60
+"""The time before the first fault that is recorded."""
+MAX_RECORDED_SECONDS: Final = 6 * 3600
+"""The longest time that is recorded. A longer task keeps the most recent part."""
+MAX_LIVE_SECONDS: Final = 900
+"""The longest time that is summarized for a running task. It is shorter because live views refresh often."""
+_TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
+"""The average time from the start of a second of traffic until its sample."""
+_RECENT_SPANS: Final = 5
+"""The number of spans, usually of one second, that a live report calls "now"."""
+_MAX_SPANS: Final = 600
+"""The largest number of spans in a record, which is as many as a chart can show."""
+_MAX_FAILURES: Final = 20
+"""The number of failures of each probe that a node keeps."""
+_Counts = tuple[tuple[Count, Count], ...]
+"""The number of requests and the number of bad ones, for each objective."""
+
 
 class RecordedOperation(Record, frozen=True, array_like=True):
     """The totals of an `Operation` in one period of a task."""
@@ -65,18 +81,22 @@ class TaskOperations:
 
     def __init__(self, before: Iterable[Sequence[Operation]]) -> None:
         """Start with the operations of each second before the task."""
-        self._totals: dict[TaskPeriod, list[Operation]] = {"before": together(*before), "faults": [], "after": []}
+        self._totals: dict[TaskPeriod, list[Operation]] = {
+            "before": merge_operations(*before),
+            "faults": [],
+            "after": [],
+        }
 
     def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
         """Add the operations of the second that began at `at_ms`. Gaps between faults count as time under faults."""
         by_period = self._totals
         started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
         if any(not run.ended_ms or run.ended_ms > at_ms for run in started_runs):
-            by_period["faults"] = together(by_period["faults"], by_period["after"], operations)
+            by_period["faults"] = merge_operations(by_period["faults"], by_period["after"], operations)
             by_period["after"] = []
         else:
             period: TaskPeriod = "after" if started_runs or by_period["faults"] else "before"
-            by_period[period] = together(by_period[period], operations)
+            by_period[period] = merge_operations(by_period[period], operations)
 
     def to_records(self) -> tuple[RecordedOperation, ...]:
         """Return the totals in the form that a task record stores."""
@@ -94,7 +114,7 @@ class TaskOperations:
         )
 
 
-def merge_operations(recorded: Iterable[RecordedOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
+def merge_recorded_operations(recorded: Iterable[RecordedOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
     """Merge the operations of all nodes, busiest first, for each period that had any."""
     by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in _TASK_PERIODS}
     for stored in recorded:
@@ -102,29 +122,12 @@ def merge_operations(recorded: Iterable[RecordedOperation]) -> dict[TaskPeriod, 
         latencies.merge_packed(stored.latencies)
         by_period[stored.phase].append(Operation(stored.proxy, stored.name, stored.requests, stored.failed, latencies))
     return {
-        period: tuple(operation.view() for operation in sort_by_requests(together(sort_by_requests(operations))))
+        period: tuple(
+            operation.view() for operation in sort_by_requests(merge_operations(sort_by_requests(operations)))
+        )
         for period, operations in by_period.items()
         if operations
     }
-
-
-BASELINE_SECONDS: Final = 60
-"""How much of the time before the first fault is recorded."""
-MAX_RECORDED_SECONDS: Final = 6 * 3600
-"""How much traffic is recorded. A longer task keeps the most recent part."""
-MAX_LIVE_SECONDS: Final = 900
-"""How much of a running task is summarized. It is shorter because live views refresh every few seconds."""
-_TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
-"""The average time from the start of a second of traffic until its sample."""
-_RECENT_SPANS: Final = 5
-"""The number of spans, usually of one second, that a live report calls "now"."""
-_MAX_SPANS: Final = 600
-"""As many spans as a chart can show."""
-_MAX_FAILURES: Final = 20
-"""How many failures of each probe a node keeps."""
-
-_Counts = tuple[tuple[Count, Count], ...]
-"""The number of requests and the number of bad ones, for each objective."""
 
 
 class TrafficSecond(NamedTuple):
@@ -208,7 +211,7 @@ class RecordedProbe(Record, frozen=True, array_like=True):
     failures: tuple[tuple[Count, ProbeFailure], ...]
     """The first failures with their times, without immediate repetitions."""
     detected_ms: Count | None
-    """See `ReportedProbe`."""
+    """The time from the first fault to the first failure after it, if any. Always None for a traffic probe."""
 
 
 class TaskWithRuns(Record, frozen=True):

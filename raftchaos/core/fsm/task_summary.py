@@ -1,7 +1,7 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
-A summary takes at most `limits.TASK_ENCODED` bytes. If it is larger, details are dropped in the fixed order of
-`TRIM_STEPS`, and the summary records which ones. The number of nodes with each outcome is always kept.
+A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If it is larger, details are dropped in the fixed order
+of `TRIM_STEPS`, and the summary records which ones. The number of nodes with each outcome is always kept.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from raftchaos.model.state.statuses import CoordinationMode, TaskStatus, Verdict
 from raftchaos.records.record import Count, Finite, Record, pack, unpack
 
 NOT_REACHED: Final = "notReached"
+"""The status of a step or node that had no run."""
 _MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body of a response.
 _SHORT_REASON_BYTES: Final = 300  # All reasons of an evaluation fit into any summary at this size.
 _SHORT_STEP_NAME_BYTES: Final = 24

@@ -1,9 +1,9 @@
 """The leader's side of the lease protocol: a failure detector with fencing, valid for one term.
 
 The leader does not store when leases end. It only records the arrival of each node's last ping that it could answer.
-The node's lease ends at most `limits.LEASE` after it sent that ping, so its faults are certain to be reverted
-`limits.FAILURE_AFTER` after the arrival. Once a `NodeFailed` has been issued for a node, the node is *fenced*: no ping
-of that incarnation is answered until the node itself has applied that command.
+The node's lease ends at most `limits.LEASE_SECONDS` after it sent that ping, so its faults are certain to be reverted
+`limits.NODE_FAILURE_TIMEOUT` after the arrival. Once a `NodeFailed` has been issued for a node, the node is *fenced*:
+no ping of that incarnation is answered until the node itself has applied that command.
 
 A new leader needs no earlier state. Every ping that its predecessors answered was sent before its election, so it waits
 for the same time from the election. All times are in seconds of the leader's boot clock.

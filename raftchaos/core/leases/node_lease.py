@@ -1,9 +1,9 @@
 """The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
 The node records when it sent each ping. A pong proves that the leader had a quorum after that ping arrived, so no
-leader may declare the node failed until the ping is `limits.FAILURE_AFTER` old. The node may therefore keep faults
-active until the ping is `limits.LEASE` old, and then has `limits.REVERT` to revert them. All times are in seconds of
-this machine's boot clock, and are never compared with the clock of another machine.
+leader may declare the node failed until the ping is `limits.NODE_FAILURE_TIMEOUT` old. The node may therefore keep
+faults active until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` to revert them. All
+times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class NodeLease:
         return self._epoch_is_open and now < self._end
 
     def ping(self, now: float) -> int:
-        """Record a new ping and return its number. Only the last `limits.PINGS_REMEMBERED` can be answered."""
+        """Record a new ping and return its number. Only the last `limits.MAX_OPEN_PINGS` can be answered."""
         self._seq += 1
         self._ping_sent_at[self._seq] = now
         self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.explore import participants as searching
+from raftchaos.core.explore import participants
 from raftchaos.core.fsm import results
 from raftchaos.core.fsm.progress import ASSIGNED_MODES, max_concurrent_nodes, nodes_per_step, slots
 from raftchaos.core.fsm.results import CommandResult
@@ -33,7 +33,8 @@ from raftchaos.records.record import pack
 
 _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
-# Upper bounds on the size of each part of a snapshot.
+# Upper bounds on the size of each part of a snapshot. The small numbers that are added to the lengths of names, here
+# and in the functions below, allow for the overhead of the encoding.
 _RUN_BYTES: Final = 320
 """A run, without its effects and targets."""
 _OVERHEAD_BYTES = 512
@@ -101,9 +102,9 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             )
         )
     if orchestration.explore is not None and targets.names:
-        refusals += searching.check_proxies_exist(state.nodes, targets.names, orchestration.explore)
+        refusals += participants.check_proxies_exist(state.nodes, targets.names, orchestration.explore)
         targets = targeting.NodeSelection(
-            searching.participating_nodes(state.nodes, targets.names, orchestration.explore)
+            participants.participating_nodes(state.nodes, targets.names, orchestration.explore)
         )
     refusals += check_environment(state.nodes, targets.names, orchestration)
     refusals += _check_asserted_proxies(state.nodes, orchestration)
@@ -202,7 +203,7 @@ def max_schedule_bytes(schedule: Schedule) -> int:
 
 
 def used_bytes(state: ClusterState) -> int:
-    """Return how many bytes of `limits.SNAPSHOT_WORKING` are used or reserved."""
+    """Return how many bytes of `limits.MAX_ACTIVE_STATE_BYTES` are used or reserved."""
     nodes = sum(max_node_bytes(node) for node in state.nodes.values())
     tasks = sum(task.reserved for task in state.tasks.values())
     unreverted = sum(_RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
@@ -212,7 +213,7 @@ def used_bytes(state: ClusterState) -> int:
 
 
 def free_bytes(state: ClusterState) -> int:
-    """Return how many bytes of `limits.SNAPSHOT_WORKING` are neither used nor reserved."""
+    """Return how many bytes of `limits.MAX_ACTIVE_STATE_BYTES` are neither used nor reserved."""
     return max(limits.MAX_ACTIVE_STATE_BYTES - used_bytes(state), 0)
 
 

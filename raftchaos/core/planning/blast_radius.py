@@ -1,4 +1,7 @@
-"""Enforces the blast radius: decides whether one more run may start, given the faults that may be active."""
+"""Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
+
+The *blast radius* is the set of nodes, pods and targets that may be affected at the same time.
+"""
 
 from __future__ import annotations
 

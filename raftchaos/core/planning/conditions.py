@@ -9,8 +9,8 @@ from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.verdict import effect_count
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.planning.estimate import step_status
+from raftchaos.model.spec import conditions
 from raftchaos.model.spec.conditions import EarlierStep
-from raftchaos.model.spec.conditions import evaluate_condition as holds
 from raftchaos.model.state.evaluation import StoredProbeSummary
 
 
@@ -18,7 +18,7 @@ def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> b
     """Return whether a step should run, or None if that cannot be decided yet.
 
     Raises:
-        WrongExpression: If the condition can never be evaluated.
+        ExpressionError: If the condition can never be evaluated.
     """
     orchestration = progress.task.orchestration
     when = orchestration.steps[step].when
@@ -32,7 +32,7 @@ def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> b
     earlier_steps = [_step_result(progress, index) for index in range(step)]
     probes = {probe.name: StoredProbeSummary(probe.name) for probe in orchestration.steady_state}
     probes |= {probe.name: probe for probe in evaluator.evaluate(progress.task).probes}
-    return holds(when.expression, orchestration.variables, earlier_steps, probes.values())
+    return conditions.evaluate_condition(when.expression, orchestration.variables, earlier_steps, probes.values())
 
 
 def _step_result(progress: Progress, index: int) -> EarlierStep:

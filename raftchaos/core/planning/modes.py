@@ -1,8 +1,9 @@
 """Plans the next runs of a task according to its coordination mode.
 
-The modes are parallel, sequential, leaderAssigned and peerToPeer. They differ in which node gets a slot (see
-`raftchaos.core.fsm.progress`) and in which failures end the task. A mode's function returns the commands that are due,
-an empty list while the task waits, or None once the iteration is over.
+The modes are parallel, sequential, leaderAssigned and peerToPeer. A *slot* is a unit of work that one run at a time
+carries out (see `raftchaos.core.fsm.progress`). The modes differ in which node gets a slot, and in which failures end
+the task. A mode's function returns the commands that are due, an empty list while the task waits, or None once the
+iteration is over.
 
 A planned run is an *offer*, which expires if no node requests it in time.
 """

@@ -88,7 +88,7 @@ def assign_rollout_stages(
 
 
 def max_nodes(rule: SafetyLimits, active: int) -> int:
-    """Return how many nodes may have faults at once, which is `limits.NODES` if there is no limit.
+    """Return how many nodes may have faults at once, which is `limits.MAX_NODES` if there is no limit.
 
     A percentage refers to the active nodes and is rounded down, to at least one.
     """

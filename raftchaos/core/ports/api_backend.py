@@ -4,7 +4,8 @@ The peer implements `PeerServices` on top of the replica, the replicated state, 
 its tests know nothing else about a peer. All methods are called from the event loop's thread. Properties and
 synchronous methods are cheap, do no I/O and never raise. Coroutines raise only subclasses of `RaftchaosError`.
 
-The plain data classes are the values that the peer and its API exchange through these interfaces.
+The module also defines the data classes that these methods exchange, and the functions that turn a refused or failed
+write into an error.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class EventId:
 
     @classmethod
     def parse(cls, text: str) -> EventId:
-        """Parse `INDEX-NUMBER`, or `INDEX_FILE` for the position after all events of that index.
+        """Parse `INDEX-NUMBER`, or `INDEX` alone for the position after all events of that index.
 
         Raises:
             UsageError: If the text has neither form.
@@ -78,7 +79,7 @@ class DriftReport:
 
     observed: tuple[ObservedFault, ...] = ()
     mismatches: tuple[str, ...] = ()
-    """The mark of each fault that disagreed with the undo journal in two consecutive checks."""
+    """The identifying mark of each fault that disagreed with the undo journal in two consecutive checks."""
     orphans: int = 0
     """The number of task faults that were active without a lease or an undo record in two consecutive checks."""
 
@@ -437,7 +438,7 @@ class PeerServices(Protocol):
 
         Raises:
             NotFound: If there is no such node.
-            Refused: If there would be more than `limits.VOTERS` voters.
+            Refused: If there would be more than `limits.MAX_VOTERS` voters.
         """
         ...
 

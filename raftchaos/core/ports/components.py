@@ -56,7 +56,7 @@ class StateMachine(Protocol):
         ...
 
     def snapshot(self) -> bytes:
-        """Return the whole state in at most `limits.SNAPSHOT` bytes."""
+        """Return the whole state in at most `limits.MAX_SNAPSHOT_BYTES` bytes."""
         ...
 
     def restore(self, data: bytes) -> None:
@@ -181,7 +181,7 @@ class ReplicatedLog(Protocol):
         """Add a voter, or promote an observer. Only the leader may call this, for one change at a time.
 
         Raises:
-            Refused: If there would be more than `limits.VOTERS` voters.
+            Refused: If there would be more than `limits.MAX_VOTERS` voters.
         """
         ...
 
@@ -337,7 +337,7 @@ class ProxyControl(Protocol):
         ...
 
     async def stats(self) -> dict[str, ProxyStatistics]:
-        """Counters of the traffic of each proxy by name."""
+        """Return the traffic counters of each proxy, by name."""
         ...
 
 
@@ -418,8 +418,8 @@ class RunExecutor(Protocol):
         """Return the active runs that have to end early, each with the reason.
 
         Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
-        not failures: with `reasons.REPLACED` the run continues on a new target, and with `reasons.TARGET_RECOVERED` it
-        is complete.
+        not failures: with `run_reasons.REPLACED` the run continues on a new target, and with
+        `run_reasons.TARGET_RECOVERED` it is complete.
         """
         ...
 

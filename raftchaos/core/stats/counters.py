@@ -48,7 +48,7 @@ class Meter:
         """Record the time from a step's planning to its end, when this peer applies the end."""
 
     def event(self, event_type: str) -> None:
-        """Record that an event (`model.state.events.EventType`) was applied. Replayed events are not recorded."""
+        """Record that an event (`EventType`) was applied. Replayed events are not recorded."""
 
     def loop_late(self, seconds: float) -> None:
         """Record how late the event loop ran a timer."""

@@ -11,9 +11,9 @@ only with errors, must score 0 however good the other components are. Beyond `ba
 therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point, so that the
 reported factors add up exactly.
 
-`HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of `limits.HEALTH_SPAN`
-seconds. The node reports the score of its newest span to the leader, which may abort experiments because of it. Users
-and metrics see the score of all retained spans, which cover one minute.
+`HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
+`limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the leader, which may abort
+experiments because of it. Users and metrics see the score of all retained spans, which cover one minute.
 """
 
 from __future__ import annotations
@@ -45,6 +45,11 @@ SERVICE_COMPONENTS: Final = ("availability", "errors", "latency")
 """
 TOTAL: Final = "total"
 """The pseudo-component that stands for the overall score."""
+
+_MAX_EXPLANATION_BYTES: Final = 120
+_MAX_EXPLAINED_FACTORS: Final = 3
+_WAITING_LATENCY_FACTOR: Final = 5.0
+"""An open request counts as waiting once it is older than this multiple of the usual latency."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,12 +133,6 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
         unknown=tuple(name for name in COMPONENT_SCALES if name not in values),
     )
-
-
-_MAX_EXPLANATION_BYTES: Final = 120
-_MAX_EXPLAINED_FACTORS: Final = 3
-_WAITING_LATENCY_FACTOR: Final = 5.0
-"""An open request counts as waiting once it is older than this multiple of the usual latency."""
 
 
 class HealthReading(NamedTuple):

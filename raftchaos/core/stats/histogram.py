@@ -18,6 +18,21 @@ from typing import Any, Final, Self
 
 from raftchaos.errors import UsageError
 
+RELATIVE_ERROR: Final = 0.01
+"""The relative error α of a quantile, for values above MIN_VALUE and up to MAX_VALUE."""
+MIN_VALUE: Final = 1e-3
+"""Values up to this one are counted in bucket 0 and reported as 0."""
+MAX_VALUE: Final = 1e9
+"""Larger values are counted as this value."""
+GAMMA: Final = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
+"""The ratio γ between the bounds of consecutive buckets."""
+INDEX_SCALE: Final = 1 / math.log(GAMMA)
+BUCKET_COUNT: Final = math.ceil(math.log(MAX_VALUE / MIN_VALUE) * INDEX_SCALE) + 1
+"""The number of buckets, which are numbered from 0."""
+MAX_COUNT: Final = 2**53
+"""The largest count accepted from another process. JSON and float64 hold integers up to this one exactly."""
+_INDEX_OFFSET: Final = -math.log(MIN_VALUE) * INDEX_SCALE
+
 
 class FixedBucketHistogram:
     """A Prometheus-style histogram: the number of observations up to each bound, and their sum."""
@@ -41,21 +56,6 @@ class FixedBucketHistogram:
             running_count += count
             cumulative_counts.append(running_count)
         return cumulative_counts
-
-
-RELATIVE_ERROR: Final = 0.01
-"""The relative error α of a quantile, for values above MIN_VALUE and up to MAX_VALUE."""
-MIN_VALUE: Final = 1e-3
-"""Values up to this one are counted in bucket 0 and reported as 0."""
-MAX_VALUE: Final = 1e9
-"""Larger values are counted as this value."""
-GAMMA: Final = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
-INDEX_SCALE: Final = 1 / math.log(GAMMA)
-BUCKET_COUNT: Final = math.ceil(math.log(MAX_VALUE / MIN_VALUE) * INDEX_SCALE) + 1
-"""The number of buckets, which are numbered from 0."""
-MAX_COUNT: Final = 2**53
-"""The largest count accepted from another process. JSON and float64 hold integers up to this one exactly."""
-_INDEX_OFFSET: Final = -math.log(MIN_VALUE) * INDEX_SCALE
 
 
 def bucket_index(value: float) -> int:

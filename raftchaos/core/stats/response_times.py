@@ -15,18 +15,20 @@ _DURING: Final = 1
 _AFTER: Final = 2
 
 
-def response_times(took: Iterable[tuple[int, int]], runs: Iterable[Run]) -> tuple[ResponseTimePercentiles | None, ...]:
+def response_times(
+    requests: Iterable[tuple[int, int]], runs: Iterable[Run]
+) -> tuple[ResponseTimePercentiles | None, ...]:
     """Return the percentiles of the response times before, during and after the faults, in that order.
 
     Requests that were sent between two faults belong to none of the three phases.
 
     Args:
-        took: The start time and the latency of each request, both in milliseconds.
+        requests: The start time and the latency of each request, both in milliseconds.
         runs: The runs that injected the faults.
     """
     intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
     latencies_by_phase: tuple[list[int], ...] = [], [], []
-    for at_ms, latency_ms in took:
+    for at_ms, latency_ms in requests:
         phase = _phase_at(at_ms, intervals)
         if phase is not None:
             latencies_by_phase[phase].append(latency_ms)

@@ -60,6 +60,15 @@ EventCounts = dict[_Name, tuple[_Count, _Count]]
 """The number of events and the number of errors among them, by name."""
 T = TypeVar("T")
 
+PROXY_BUCKET_LAG_MS: Final = 2_000
+"""The average time from the start of a data plane's bucket until the main process receives it."""
+LOAD_BUCKET_LAG_MS: Final = 1_000
+"""The same delay for the buckets of a load."""
+_MAX_OFFSET_JITTER_MS: Final = 3_000
+"""A larger change in the offset between the two clocks means that one of them was set."""
+_NEGLIGIBLE_OFFSET_MS: Final = 1_500
+"""A smaller offset counts as zero, since the two clocks nearly always agree."""
+
 
 def endpoint_of_load(name: str) -> str:
     """Return the pseudo-endpoint under which a load's requests are counted."""
@@ -259,16 +268,6 @@ def _validate_counts(counts: EventCounts) -> None:
     for name, (events, errors) in counts.items():
         if errors > events:
             raise UsageError(f"found {errors} errors of {events} events for {name!r}, expected no more errors")
-
-
-PROXY_BUCKET_LAG_MS: Final = 2_000
-"""The average time from the start of a data plane's bucket until the main process receives it."""
-LOAD_BUCKET_LAG_MS: Final = 1_000
-"""The same delay for the buckets of a load."""
-_MAX_OFFSET_JITTER_MS: Final = 3_000
-"""A larger change in the offset between the two clocks means that one of them was set."""
-_NEGLIGIBLE_OFFSET_MS: Final = 1_500
-"""A smaller offset counts as zero, since the two clocks nearly always agree."""
 
 
 class BucketClock:

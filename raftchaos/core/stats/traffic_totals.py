@@ -13,6 +13,7 @@ from raftchaos.core.stats.operations import Operations
 
 PROTOCOLS: Final = ("http", "tls", "http2", "websocket", "tcp")
 BROKEN: Final = "broken"
+"""The status class of a request that got no valid status."""
 STATUSES: Final = ("1xx", "2xx", "3xx", "4xx", "5xx", BROKEN)
 
 
@@ -30,7 +31,7 @@ class TrafficTotals(Struct):
     protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
     """The number of requests for HTTP, and of connections for every other protocol."""
     affected: dict[str, int] = field(default_factory=dict)
-    """The number of HTTP requests that a fault affected, for up to `limits.ENDPOINT_SERIES` endpoints plus OTHER."""
+    """The HTTP requests that a fault affected, for up to `limits.MAX_ENDPOINT_SERIES` endpoints plus OTHER."""
     rate_limited: int = 0
     oldest: float = 0.0
     """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""

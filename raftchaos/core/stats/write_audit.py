@@ -88,7 +88,7 @@ class WriteLog:
         self._confirmed_at = array("d")
         self._in_flight: set[int] = set()
         self.last_number = 0
-        """The number of the latest write. Only the first `limits.LEDGER_WRITES` writes are recorded."""
+        """The number of the latest write. Only the first `limits.MAX_AUDITED_WRITES` writes are recorded."""
 
     def begin_write(self, now: float) -> int:
         """Record that a write is being sent, and return its number."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from raftchaos.core.fsm.task_history import TaskOperations, merge_operations
+from raftchaos.core.fsm.task_history import TaskOperations, merge_recorded_operations
 from raftchaos.core.stats.histogram import LogHistogram, bucket_index
 from raftchaos.core.stats.operations import Operation
 
@@ -19,7 +19,7 @@ def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
     sums = TaskOperations([second] * 3)
     for at in range(9):
         sums.add(second, 1000 * at, runs)
-    found = merge_operations([*sums.to_records(), *sums.to_records()])
+    found = merge_recorded_operations([*sums.to_records(), *sums.to_records()])
     assert {phase: (one.requests, one.failed, round(one.p50 or 0)) for phase, (one,) in found.items()} == {
         "before": (100, 10, 5),
         "faults": (120, 12, 5),
