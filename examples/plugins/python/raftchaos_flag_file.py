@@ -33,7 +33,7 @@ FAULT = FaultType(
     parameters=FlagFileParameters,
     summary="a flag file exists, which switches a service to another behaviour",
     revert_seconds=0.5,
-    deed="while its flag was set",
+    activity_phrase="while its flag was set",
     example={"path": "/run/shop/read-only"},
 )
 
@@ -47,7 +47,7 @@ class FlagFile(CatalogueFault[FlagFileParameters]):
         if not path.parent.is_dir():
             raise NotFound(f"there is no folder {path.parent} on {node.name}")
         if path.exists():
-            raise Refused(f"{path} exists on {node.name} already, somebody else has set it")
+            raise Refused(f"{path} exists on {node.name} already; another program has created it")
         return (f"file:{path}",)
 
     def undo_steps(self, key: str, target: str) -> list[dict[str, Any]]:

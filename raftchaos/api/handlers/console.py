@@ -22,7 +22,7 @@ from raftchaos.errors import NotFound
 from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.report.html import SCRIPT_HASH, STYLE_HASH
 
-STATIC_DIRECTORY: Final = Path(__file__).parents[1] / "console" / "static"
+STATIC_DIRECTORY: Final = Path(__file__).parents[2] / "console" / "static"
 INDEX_FILE: Final = "index.html"
 
 _CONTENT_SECURITY_POLICY: Final = (  # The policy also covers reports, which the console opens.

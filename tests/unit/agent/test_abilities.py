@@ -39,7 +39,7 @@ class Executor:
     def __init__(self, lacking: dict[str, str]) -> None:
         self.lacking = lacking
 
-    async def foretell(self, step: ResolvedStep) -> tuple[str, ...]:
+    async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
         if step.name == "hangs":
             await asyncio.Event().wait()
         if step.name in self.lacking:

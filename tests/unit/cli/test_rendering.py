@@ -70,9 +70,9 @@ def test_piped_output_is_plain_and_neither_wrapped_nor_cut(
 def test_rich_is_imported_only_to_print_a_table(statement: str, imports_rich: bool) -> None:
     program = f"""
 import sys
-from raftchaos.cli.views.output import plain, render, show, table
+from raftchaos.cli.views.output import escape, render, show, table
 tasks = table('task')
-tasks.add_row(plain('[web]'))
+tasks.add_row(escape('[web]'))
 {statement}
 print('rich' in sys.modules)
 """

@@ -321,7 +321,7 @@ def test_a_subscriber_that_raises_is_ended_and_told() -> None:
 
 _REPLAY = """
 import sys
-from raftchaos.core.ports.components import Entry
+from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.fsm.commands import encode
@@ -329,7 +329,7 @@ import hashlib, msgpack
 machine = ReplicatedState()
 seen = hashlib.sha256()
 for item in msgpack.unpackb(sys.stdin.buffer.read()):
-    entry = Entry(*item)
+    entry = CommittedEntry(*item)
     seen.update(msgpack.packb(machine.apply(entry)))
     for command in plan(machine.state, entry.wall_ms):
         seen.update(encode(command))

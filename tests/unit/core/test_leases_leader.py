@@ -261,7 +261,7 @@ def test_an_ended_run_stops_nobody() -> None:
 
 def test_health_becomes_a_command_when_it_changes_and_not_faster_than_it_settles() -> None:
     leader = Leader()
-    leader.ping(100.5, unwell=["loop late", "disk full", "loop late"])
+    leader.ping(100.5, health_problems=["loop late", "disk full", "loop late"])
     assert leader.due(100.6) == [NodeDegraded(TERM, "n1", 3, ["disk full", "loop late"])]
     assert leader.due(100.7) == []
     leader.state = cluster(node(status=NodeStatus.DEGRADED, reasons=("disk full", "loop late")))
@@ -272,10 +272,10 @@ def test_health_becomes_a_command_when_it_changes_and_not_faster_than_it_settles
 
 def test_a_long_reason_is_compared_as_the_state_keeps_it() -> None:
     leader = Leader()
-    leader.ping(101.0, unwell=["é" * 200])
+    leader.ping(101.0, health_problems=["é" * 200])
     (command,) = leader.due(101.1)
     leader.state = cluster(node(status=NodeStatus.DEGRADED, reasons=tuple(command.reasons)))
-    leader.ping(104.0, unwell=["é" * 200])
+    leader.ping(104.0, health_problems=["é" * 200])
     assert leader.due(104.1) == []
 
 

@@ -70,7 +70,7 @@ class Watched:
     def resolve(self, *_: object) -> tuple[str, ...]:
         return ("process:1",)
 
-    def foretell(self, *_: object) -> str | None:
+    def dry_run(self, *_: object) -> str | None:
         self._did.append("foretold")
         return None
 
@@ -91,7 +91,7 @@ async def test_no_fault_of_the_catalogue_does_without(tmp_path: Path, monkeypatc
     clock, did = FakeClock(), list[str]()
     host = Host(FakeDataPlane(clock), tmp_path, kubernetes_node="worker")
     faults: dict[str, Any] = {name: Watched(build_fault(host, name), did) for name in (*FAULTS, *INTERNAL_FAULTS)}
-    monkeypatch.setattr(Watched, "why_not", lambda _: None, raising=False)
+    monkeypatch.setattr(Watched, "unsupported_reason", lambda _: None, raising=False)
     monkeypatch.setattr("raftchaos.faults.runtime.executor.build_authorizer", lambda _: no)
     executor = FaultExecutor(host, node="a", clock=clock, reaper=SettableReaper(), proxies=lambda: (), faults=faults)
     assert set(executor.types) == {*FAULTS, *INTERNAL_FAULTS}
@@ -261,7 +261,7 @@ def asked(what: blast_radius.TargetBlastRadius, **mandate: Any) -> str:
 
 def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server) -> None:
     bank, shop = (blast_radius.TargetBlastRadius(pods=frozenset({uid})) for uid in (BANK, SHOP))
-    (network,) = blast_radius.names.split_hosts(["10.1.0.0/16"])[0]
+    (network,) = blast_radius.host_resolver.split_hosts(["10.1.0.0/16"])[0]
     assert asked(shop) == ""
     for reached in (bank, blast_radius.TargetBlastRadius(addresses=(network,))):
         assert asked(reached) == "the fault would touch the pod bank/db, which does not allow faults"

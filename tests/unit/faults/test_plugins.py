@@ -60,7 +60,8 @@ class Stage:
 
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stage:
-    for limit in ("REVERT_TIMEOUT", "_END_TIMEOUT", "_KILLED_TIMEOUT"):  # a busy machine starts programs slowly
+    # A busy machine starts programs slowly.
+    for limit in ("REVERT_TIMEOUT_SECONDS", "_LEFTOVER_KILL_TIMEOUT_SECONDS", "_KILL_WAIT_SECONDS"):
         monkeypatch.setattr(executables, limit, 15.0)
     return Stage(tmp_path)
 

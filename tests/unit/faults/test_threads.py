@@ -37,7 +37,7 @@ def test_what_is_asked_for_meanwhile_is_done_in_one_go() -> None:
 
 _END = """
 import asyncio, threading
-from raftchaos.threads import Together
+from raftchaos.threads import Batcher
 
 began = threading.Event()
 
@@ -46,12 +46,12 @@ def work(parts):
     return list(parts)
 
 async def main():
-    together = Together(work)
+    together = Batcher(work)
     global tasks
-    tasks = [asyncio.create_task(together.do(1))]
+    tasks = [asyncio.create_task(together.submit(1))]
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    tasks.append(asyncio.create_task(together.do(2)))
+    tasks.append(asyncio.create_task(together.submit(2)))
     await asyncio.sleep(0)
 
 asyncio.run(main())

@@ -110,4 +110,4 @@ def test_each_row_of_the_table_is_used() -> None:
     """Else it could excuse a field that nobody has looked at."""
     folder = File(import_text.__code__.co_filename).parent
     code = "".join(file.read_text() for file in folder.glob("*.py"))
-    assert [row for row in IgnoredField.__members__ if f"NeverMatters.{row}" not in code] == []
+    assert [row for row in IgnoredField.__members__ if f"IgnoredField.{row}" not in code] == []

@@ -23,13 +23,13 @@ from raftchaos.peer.shutdown import ShutdownMonitor
 _HANGS = """
 import asyncio, os, signal, time
 from raftchaos import limits
-from raftchaos.peer.main import _listen_to_signals
+from raftchaos.peer.main import _install_signal_handlers
 
-limits.ENDING = 1
+limits.SHUTDOWN_TIMEOUT = 1
 
 async def main():
     asked = asyncio.Event()
-    _listen_to_signals(asked)
+    _install_signal_handlers(asked)
     hanging = asyncio.get_running_loop().run_in_executor(None, time.sleep, 50)
     os.kill(os.getpid(), signal.SIGTERM)
     await asked.wait()
@@ -54,7 +54,7 @@ class Replica(SimpleNamespace):
 
 def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMonitor:
     state = SimpleNamespace(nodes={node.name: node for node in nodes})
-    machine: Any = SimpleNamespace(incompatible="", state=state)
+    machine: Any = SimpleNamespace(incompatibility="", state=state)
     return ShutdownMonitor(directory, replica, machine)
 
 

@@ -26,10 +26,10 @@ class Reader:
         self.looks.put_nowait(types)
         return self.seen
 
-    def unfinished(self) -> frozenset[str]:
+    def unfinished_runs(self) -> frozenset[str]:
         return frozenset({"earlier"}) if self.used is None else self.used
 
-    def uses(self, run: str) -> tuple[tuple[str, str], ...]:
+    def injections(self, run: str) -> tuple[tuple[str, str], ...]:
         return () if self.used is None else ((run, "proxy:web"),)
 
 

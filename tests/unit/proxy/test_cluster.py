@@ -135,6 +135,6 @@ async def test_a_server_elsewhere_announces_nothing_that_only_this_machine_reach
     found = socket.getaddrinfo(near, 6379)
     await cluster.check_addresses("192.0.2.1", socket.getaddrinfo("192.0.2.2", 6379))
     await cluster.check_addresses(near, found)
-    with pytest.raises(PermissionError, match=r"but 192\.0\.2\.1 is none"):
+    with pytest.raises(PermissionError, match=r"but 192\.0\.2\.1 does not"):
         await cluster.check_addresses("192.0.2.1", found)
     await cluster.wait_until_saved()

@@ -65,7 +65,8 @@ async def test_a_stop_amid_a_call_ends_the_process_at_once(process: ProxySupervi
 
 BUSY = """
 import sys, time
-from raftchaos.proxy import __main__, server
+from raftchaos.proxy import __main__
+from raftchaos.proxy.control import server
 
 def cells(self, what: None, fds):
     began = time.process_time()
@@ -160,10 +161,10 @@ async def test_a_process_of_another_release_makes_room(socket_path: Path, monkey
 async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
     """A controlling client that is stopped holds up neither traffic, nor other clients, nor the end of its lease."""
     code = (
-        "import sys, time; from pathlib import Path; from raftchaos.proxy import control\n"
+        "import sys, time; from pathlib import Path; from raftchaos.proxy.control import protocol\n"
         "end = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0\n"
         "fault = dict(key='r', fault='http_error', proxy='web', parameters={}, seed=1, leaseEnd=end)\n"
-        "control.call_all(Path(sys.argv[1]), [dict(do='hello', what='main'), dict(do='inject', what=fault)])\n"
+        "protocol.call_all(Path(sys.argv[1]), [dict(do='hello', what='main'), dict(do='inject', what=fault)])\n"
         "print('ready', flush=True); time.sleep(60)\n"
     )
     child = await asyncio.create_subprocess_exec(

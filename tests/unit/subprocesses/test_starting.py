@@ -138,13 +138,13 @@ def test_a_program_that_is_not_there_is_said_to_be_missing() -> None:
 
 GIVEN = """
 import sys, uvloop
-from raftchaos.subprocesses import starting
+from raftchaos.subprocesses import spawn
 
 async def main():
-    process = await starting.start_async(["ls", "-l", "/proc/self/fd"], starting.small())
+    process = await spawn.start_async(["ls", "-l", "/proc/self/fd"], spawn.minimal_environment())
     await process.wait()
 
-starting.begin()
+spawn.reset_inherited_state()
 uvloop.run(main())
 """
 
@@ -159,7 +159,7 @@ def test_what_a_peer_was_given_open_goes_to_nobody(tmp_path: Path) -> None:
 
 def test_a_closed_standard_file_is_not_replaced_by_the_next_one_opened(tmp_path: Path) -> None:
     """Child processes write their logs into standard error: that must not be the undo journal's lock."""
-    ours = "import subprocess, sys; from raftchaos.subprocesses import starting; sys.stderr = open('/dev/null')"
+    ours = "import subprocess, sys; from raftchaos.subprocesses import spawn; sys.stderr = open('/dev/null')"
     more = "subprocess.run(['sh', '-c', 'echo more >&2'], check=True)"
     code = f"{ours}; starting.begin(); lock = open(sys.argv[1], 'w'); {more}"
     command = ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, "-c", code, str(tmp_path / "lock")]
@@ -168,7 +168,7 @@ def test_a_closed_standard_file_is_not_replaced_by_the_next_one_opened(tmp_path:
 
 
 def test_signals_that_its_starter_blocked_reach_a_peer() -> None:
-    code = "from raftchaos.subprocesses import starting; starting.begin(); import signal; signal.pause()"
+    code = "from raftchaos.subprocesses import spawn; spawn.reset_inherited_state(); import signal; signal.pause()"
 
     def block() -> None:
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
