@@ -1,7 +1,7 @@
-"""Hints: what a user can do about an error.
+"""Hints, which tell a user what to do about an error.
 
-Fixed advice is a plain string. A hint whose parts a program needs, such as a command to run or a probable spelling, is
-a value with a stable code and its facts. `str(hint)` gives the words of either kind; no code reads those words back.
+Fixed advice is a plain string. If a program needs parts of a hint, such as a command to run or a probable spelling, the
+hint is a dataclass with a stable `code`. `str(hint)` gives the text of either kind, and no code parses that text.
 """
 
 from __future__ import annotations
@@ -75,27 +75,28 @@ HINT_CLASSES: Final[Mapping[str, type[RunCommand | InspectWith | DidYouMean | Va
 
 
 def encode_hint(hint: Hint) -> dict[str, Any]:
-    """Return a hint as plain data: its words under `hint`, and its code and facts, if any, under `hintDetails`."""
+    """Return a hint as plain data: its text under `hint`, and its code and fields, if any, under `hintDetails`."""
     if isinstance(hint, str):
         return {"hint": hint}
-    facts = {name: list(fact) if isinstance(fact, tuple) else fact for name, fact in asdict(hint).items()}
-    return {"hint": str(hint), "hintDetails": {"code": hint.code, **facts}}
+    fields = {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(hint).items()}
+    return {"hint": str(hint), "hintDetails": {"code": hint.code, **fields}}
 
 
 def decode_hint(document: Mapping[str, Any]) -> Hint | None:
     """Return the hint that `encode_hint` put into a document, or None if the document has none.
 
-    A hint from another release, whose code or facts are unknown here, is returned as its words.
+    A hint from another release, whose code or fields are unknown here, is returned as its text.
     """
-    words: str | None = document.get("hint")
+    text: str | None = document.get("hint")
     details = document.get("hintDetails")
     if not isinstance(details, Mapping):
-        return words
-    facts: dict[str, Any] = {
-        name: tuple(map(str, fact)) if isinstance(fact, list | tuple) else str(fact) for name, fact in details.items()
+        return text
+    fields: dict[str, Any] = {
+        name: tuple(map(str, value)) if isinstance(value, list | tuple) else str(value)
+        for name, value in details.items()
     }
     try:
-        hint_class = HINT_CLASSES[facts.pop("code")]
-        return hint_class(**facts)
+        hint_class = HINT_CLASSES[fields.pop("code")]
+        return hint_class(**fields)
     except (KeyError, TypeError):
-        return words
+        return text

@@ -1,7 +1,7 @@
 """Limits, timeouts and intervals that several modules or their tests share.
 
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
-unit. Names that end in `_BYTES` are sizes, and names that end in `_CONTENT_LENGTH` bound a string.
+unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` bound a string.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 PING_INTERVAL: Final = 0.5
 """The time between two pings with which a node renews its lease."""
 LEASE_SECONDS: Final = 3.0
-"""A lease outlasts the longest period without a leader plus two pings."""
+"""The length of a lease. It outlasts the longest period without a leader plus two pings."""
 REVERT_BUDGET: Final = 2.0
 """The time for reverting faults. Every fault's declared revert time plus REVERT_SLACK fits into it."""
 REVERT_SLACK: Final = 0.5
@@ -21,7 +21,7 @@ REVERT_SLACK: Final = 0.5
 TOXIPROXY_LEASE: Final = 3.0
 """Faults set through the toxiproxy API end this long after the main process was frozen or killed."""
 CLOCK_DRIFT_FACTOR: Final = 1.03
-"""The factor covers two clocks that each drift by 1%, with a small margin."""
+"""The allowance for two clocks that each drift by 1%, with a small margin."""
 NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACTOR
 """After this time, a silent node's lease has expired and its faults are reverted."""
 MAX_RUN_OVERRUN: Final = 20.0
@@ -33,9 +33,9 @@ REVERT_FAILURE_TIMEOUT: Final = 60.0
 REAPER_LOCK_TIMEOUT: Final = 0.3
 """The reaper kills the main process if it cannot lock the undo journal within this time."""
 MAX_OPEN_PINGS: Final = 40
-"""A node's pings can still be answered for 20 s."""
+"""The unanswered pings that a node remembers. This covers 20 s."""
 MAX_PENDING_PONGS: Final = 12
-"""Pongs can wait for 6 s until their commit index is applied."""
+"""The replies to pings that wait until their commit index is applied. This covers 6 s."""
 LEADER_TICK_INTERVAL: Final = 0.1
 """The leader checks its nodes and plans at least this often."""
 PROPOSAL_RETRY_DELAY: Final = 1.0
@@ -70,7 +70,7 @@ MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
 MAX_NODES: Final = 500
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
-"""Each pod takes about 150 bytes of the state."""
+"""The pods of one step. Each takes about 150 bytes of the state."""
 MAX_DEDUP_BYTES: Final = 1024 * 1024
 """The total size of the remembered request ids and their results."""
 MAX_ACTIVE_STATE_BYTES: Final = 2 * 1024 * 1024
@@ -85,7 +85,7 @@ MAX_FREEZES: Final = 100
 MAX_LIFTED_HALTS: Final = 1_000
 """The ids of lifted halts that are remembered."""
 MAX_RUN_TARGETS: Final = 200
-"""A node cannot have more proxies than this."""
+"""The targets of one run. This equals MAX_PROXIES, so a run can target all proxies of a node."""
 MAX_TASK_REASONS_BYTES: Final = 768
 """The encoded reasons of a task. This exceeds MAX_REASON_LENGTH, which a caller's message alone may reach."""
 MAX_SERVICE_REASON_BYTES: Final = 400
@@ -112,7 +112,7 @@ MAX_NOTIFIERS: Final = 8
 NOTICE_TIMEOUT: Final = 10.0
 """The time for one attempt to deliver a notice."""
 NOTICE_RETRY_DELAY: Final = 1.0
-"""The delay doubles after each failed attempt."""
+"""The first delay before a notice is sent again. It doubles after each failed attempt."""
 MAX_BUFFERED_LOG_LINES: Final = 100
 """The log lines of the proxy process that the main process has not yet collected."""
 MAX_QUEUED_LOG_LINES: Final = 10_000
@@ -186,7 +186,7 @@ MAX_EXPRESSIONS: Final = 100
 # ---- faults
 
 MAX_FAULT_DELAY_MS: Final = 600_000.0
-"""Ten minutes is longer than any client's timeout."""
+"""The longest delay that a fault may add. Ten minutes is longer than any client's timeout."""
 MAX_MATCH_LENGTH: Final = 256
 """The length of one pattern of a matcher."""
 MAX_MATCH_VALUES: Final = 64
@@ -216,7 +216,7 @@ IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
 MAX_PROPOSALS_IN_FLIGHT: Final = 256
 MAX_COMMAND_BYTES: Final = 512 * 1024
 MAX_REQUEST_ID_LENGTH: Final = 256
-"""A request id identifies the retries of a command."""
+"""The length of a request id, which identifies the retries of a command."""
 MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 HANDSHAKE_TIMEOUT: Final = 5.0
 """A connection is closed unless it identifies itself within this time."""
@@ -405,7 +405,7 @@ MAX_EVENT_CLOCK_SKEW: Final = 300.0
 MAX_BUCKET_BYTES: Final = 512 * 1024
 """The size of a traffic bucket. One with 200 endpoints of 100 requests each takes 40 KiB."""
 MAX_QUEUED_BUCKETS: Final = 120
-"""The traffic buckets that wait for the main process, or there for the analyst. Beyond this, the oldest is dropped.
+"""The traffic buckets in each queue on the way from the proxies to the analyst. Beyond this, the oldest is dropped.
 """
 MAX_ENDPOINT_LENGTH: Final = 128
 """The name that the data plane gives to an endpoint."""
@@ -415,7 +415,7 @@ MAX_BUCKET_SAMPLES: Final = 20
 # ---- the analyst process
 
 ANALYST_QUERY_TIMEOUT: Final = 20.0
-"""Fitting a model takes seconds on a busy machine, and another fit may already be running."""
+"""The time for one query. Fitting a model takes seconds on a busy machine, and another fit may be running."""
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 """One message between the main process and the analyst. It must hold more than MAX_FANOUT_BYTES."""
 BUCKET_INTERVAL: Final = 1.0
@@ -433,14 +433,14 @@ MAX_ANALYST_QUERIES: Final = 32
 ANALYST_EXIT_TIMEOUT: Final = 5.0
 """The analyst has this long to save its recording when the main process stops it."""
 ANALYST_SILENCE_TIMEOUT: Final = 120
-"""The analyst reports every second, but a fit, or catching up on two days, takes several seconds."""
+"""A silent analyst is replaced after this time. It reports every second, but a fit or a backlog delays that."""
 
 # ---- the probe process
 
 PROBES_IDLE_TIMEOUT: Final = 60
 """The process exits after this long without a probe."""
 PROBES_SILENCE_TIMEOUT: Final = 15
-"""The process reports every second, but starting takes several seconds on a busy machine."""
+"""A silent process is replaced after this time. It reports every second, but starts slowly on a busy machine."""
 MAX_PROBES_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 """One message can hold the probes of dozens of the largest documents."""
 MAX_PROBE_BODY_BYTES: Final = 1024 * 1024
@@ -466,7 +466,7 @@ MAX_OPEN_LOAD_REQUESTS: Final = 2_000
 # ---- queries to all peers (fan-out)
 
 MAX_PEER_RESPONSE_BYTES: Final = 1536 * 1024
-"""Two days of per-minute histograms take a third of this."""
+"""The size of one peer's response. Two days of per-minute histograms take a third of this."""
 MAX_PEER_FINDINGS: Final = 2_100
 """The anomalies or insights in one response. A peer keeps 2,000."""
 MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
@@ -483,7 +483,7 @@ MAX_FANOUT_QUERIES: Final = 3
 MAX_EXPLORE_PROXIES: Final = 64
 """The proxies at which one exploration may inject faults."""
 MAX_EXPLORE_FAULTS: Final = 256
-"""Each kind of fault at each proxy counts as one."""
+"""The faults that one exploration chooses from. Each kind of fault at each proxy counts as one."""
 MAX_WEAK_SPOT_FAULTS: Final = 3
 """The faults that a weak spot may consist of."""
 MAX_TRIAL_FAULTS: Final = 8

@@ -1,10 +1,8 @@
 """Helpers that run blocking calls in threads without stalling the event loop.
 
-`DedicatedThread` is for calls that may hang forever.
-
-`shielded` lets work continue when its caller is cancelled.
-
-`run_blocking` runs the blocking calls of faults in their own thread pool, and `Batcher` combines such calls.
+- `DedicatedThread` runs calls that may hang forever.
+- `run_blocking` runs the blocking calls of faults in their own thread pool, and `Batcher` combines such calls.
+- `shielded` lets work continue when its caller is cancelled.
 """
 
 from __future__ import annotations
@@ -20,6 +18,11 @@ from typing import Any, Final, Generic, TypeVar
 from raftchaos import limits
 
 T = TypeVar("T")
+
+A = TypeVar("A")
+_FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
+"""The thread pool for faults. The event loop's default pool may be stuck on a hung disk, which must not delay reverts.
+"""
 
 
 class DedicatedThread:
@@ -75,13 +78,6 @@ async def shielded(future: asyncio.Future[T]) -> T:
     """Await a future like `asyncio.shield`, but do not log a traceback if it fails after the caller was cancelled."""
     future.add_done_callback(lambda completed: completed.cancelled() or completed.exception())
     return await asyncio.shield(future)
-
-
-A = TypeVar("A")
-
-_FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
-"""The thread pool for faults. The event loop's default pool may be stuck on a hung disk, which must not delay reverts.
-"""
 
 
 async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:

@@ -1,7 +1,11 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one target. Leases, pulses and retries are handled by
-`raftchaos.faults.runtime.executor`, so a fault does not deal with them unless it opts in.
+A fault injects and reverts itself on one *target*, such as a process or a proxy. One fault of a run on one target is an
+*injection*, and its *effect* is a set of counters that record what it did. A fault may stay active only until the
+node's *lease* ends, which is given in seconds of CLOCK_BOOTTIME.
+
+Leases, pulses (switching a fault on and off) and retries are handled by `raftchaos.faults.runtime.executor`, so a fault
+does not deal with them unless it opts in.
 """
 
 from __future__ import annotations
@@ -117,7 +121,10 @@ class Fault(Protocol):
 
     @property
     def revert_seconds(self) -> float:
-        """The longest time that `revert` takes. Adding `limits.LATENESS` must not exceed `limits.REVERT`."""
+        """The longest time that `revert` takes.
+
+        Adding `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`.
+        """
         ...
 
     @property

@@ -1,4 +1,4 @@
-"""The checksummed layout of stored files, which tells corruption from a torn last write.
+"""The checksummed layout of stored files, which distinguishes corruption from a torn last write.
 
 A file starts with a header line that names its format and version. A *sealed file* then holds one record, and a log
 holds a sequence of them. Each record is laid out as:
@@ -76,9 +76,8 @@ def unseal(header: bytes, data: bytes) -> bytes:
         raise ValueError(f"it begins with {data[:offset]!r}, expected {header!r}")
     head = data[offset : offset + _RECORD_HEAD.size]
     body = data[offset + _BODY_OFFSET :]
-    if len(data) < offset + _BODY_OFFSET or _HEAD_CHECKSUM.unpack_from(data, offset + _RECORD_HEAD.size)[
-        0
-    ] != zlib.crc32(head):
+    head_end = offset + _RECORD_HEAD.size
+    if len(data) < offset + _BODY_OFFSET or _HEAD_CHECKSUM.unpack_from(data, head_end)[0] != zlib.crc32(head):
         raise ValueError("its head is cut off, or does not match its checksum")
     length, checksum = _RECORD_HEAD.unpack(head)
     if len(body) != length:

@@ -27,7 +27,7 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
     Raises:
         UnsupportedFormat: If the file has another version of the format.
         DataCorrupt: If the file is damaged or holds something else.
-        MachineUnusable: If the file cannot be read.
+        HostEnvironmentError: If the file cannot be read.
     """
     try:
         data = path.read_bytes()

@@ -24,12 +24,12 @@ MAX_HEADER_BYTES: Final = 64
 """Reading this much of a file is enough to check its format."""
 
 _UNVERSIONED: Final = "record"
-"""The name in the header that all kinds of records shared before each had a format of its own."""
+"""The format name that early builds wrote into every header, before formats had their own names and versions."""
 
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
-"""What to do about a command or snapshot of a later version."""
+"""The hint for a command or snapshot of a later version."""
 EARLIER_BUILD_HINT: Final = "an earlier build wrote it: run that build on this peer too, or create a new cluster"
-"""What to do about a command or snapshot of an earlier version."""
+"""The hint for a command or snapshot of an earlier version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Format:
     name: str
     version: int
     remedy: str
-    """What a user can do about a file of another version, other than running the build that wrote it."""
+    """The advice for a file of another version, other than running the build that wrote it."""
 
     @property
     def header(self) -> bytes:
@@ -49,11 +49,11 @@ class Format:
     def check_version(self, data: bytes, source: Path | str) -> None:
         """Refuse data that another build wrote in another version of this format.
 
-        Data without a header of this format passes: it is damaged, which its reader reports.
+        Data without a header of this format is not refused here. It is damaged, and its reader reports that.
 
         Args:
             data: The content of a file, or at least its first `MAX_HEADER_BYTES`.
-            source: What to call the data in the error message.
+            source: The name of the data in the error message.
 
         Raises:
             UnsupportedFormat: If the header names another version.
@@ -98,7 +98,7 @@ UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and t
 """Faults can outlive the build that injected them. If this version ever rises, keep reading the earlier ones."""
 _REJOIN: Final = "remove the node and let it join again with an empty data directory"
 RAFT_LOG: Final = Format("log", 2, _REJOIN)
-"""Its version also covers the payloads of the entries, apart from the commands inside them."""
+"""The Raft log. Its version also covers the payloads of the entries, apart from the commands inside them."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
 BACKUP: Final = Format("backup", 3, "take a new backup from a cluster that runs this build")

@@ -22,6 +22,10 @@ Finite = Annotated[float, Meta(ge=-_MAX_FLOAT, le=_MAX_FLOAT)]
 
 T = TypeVar("T")
 
+Text = Annotated[str, Meta(max_length=4 * 1024)]
+Texts = Annotated[tuple[Text, ...], Meta(max_length=1_000)]
+_encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+
 
 class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
     """The base class of all records. Field names are serialized in camelCase.
@@ -30,15 +34,8 @@ class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=
     """
 
 
-Text = Annotated[str, Meta(max_length=4 * 1024)]
-Texts = Annotated[tuple[Text, ...], Meta(max_length=1_000)]
-
-
 class PeerMessage(msgspec.Struct, frozen=True, rename="camel", tag=True):
     """The base class of messages between the agents of different peers. Fields from other releases are ignored."""
-
-
-_encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
 def pack(value: Any) -> bytes:

@@ -19,9 +19,7 @@ from raftchaos.records.wire import FrameError
 from raftchaos.subprocesses import spawn
 
 _MIN_RESTART_DELAY_SECONDS: Final = 0.5  # The delay before restarting a process that had been working.
-_MAX_RESTART_DELAY_SECONDS: Final = (
-    30.0  # The delay grows to this limit while processes fail before they send anything.
-)
+_MAX_RESTART_DELAY_SECONDS: Final = 30.0  # The delay grows to this while processes fail before sending anything.
 
 log = logging.getLogger(__name__)
 

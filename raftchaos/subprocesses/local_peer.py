@@ -105,9 +105,8 @@ async def terminate_marked(mark: str, *, grace: float = HELPER_GRACE_SECONDS) ->
         _send_signal(lingering, signal_number)
     survivors = await _wait_for_exit(lingering, grace)
     _send_signal(survivors, signal.SIGKILL)
-    await _wait_for_exit(
-        survivors, HELPER_GRACE_SECONDS
-    )  # SIGKILL needs no grace period, but it takes time to have an effect.
+    # SIGKILL needs no grace period, but it takes time to have an effect.
+    await _wait_for_exit(survivors, HELPER_GRACE_SECONDS)
     return [process.pid for process in lingering]
 
 

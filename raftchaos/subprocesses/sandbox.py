@@ -163,7 +163,7 @@ def _drop_capabilities() -> None:
     _call_libc(
         "capset",
         ctypes.create_string_buffer(struct.pack("Ii", _LINUX_CAPABILITY_VERSION_3, 0)),
-        ctypes.create_string_buffer(24),
+        ctypes.create_string_buffer(24),  # Two `__user_cap_data_struct`s in which every set is empty.
     )
 
 

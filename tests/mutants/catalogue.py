@@ -70,7 +70,9 @@ MUTANTS = (
         "True",
     ),
     Mutant("rule 3: an ended lease is over", "core.leases.node_lease:NodeLease.check", "_end", SCHEDULES),
-    Mutant("rule 4: the epoch of the reaper", "faults.runtime.executor:FaultExecutor._check", "epoch", FAULTS),
+    Mutant(
+        "rule 4: the epoch of the reaper", "faults.runtime.executor:FaultExecutor._check_may_inject", "epoch", FAULTS
+    ),
     Mutant("rule 4: register when clean", "agent.registration:Registration.run", "_clean", PEERS),
     Mutant(
         "rule 5: the fence",

@@ -2,6 +2,9 @@
 
 A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on it, and
 reverted runs are marked done once the disk responds.
+
+A *done mark* is the entry that records that a run was reverted. The *epoch* counts how often another process has
+reverted runs without the main process.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ class AsyncUndoJournal:
         self._contents = self._file.scan()
         self._epoch = self._file.epoch
         self.leftover_runs = frozenset(self._contents.unfinished)
-        """The runs of earlier incarnations that were still open when this process started."""
+        """The runs that an earlier main process had left open when this one started."""
         self._stalled_write: asyncio.Future[Any] | None = None
         """The write that was in progress when `mark_done` timed out."""
         self._refreshing: asyncio.Future[bool] | None = None
@@ -135,8 +138,8 @@ class AsyncUndoJournal:
         Returns the effects as the journal has them, since another process may have marked the run first.
 
         Raises:
-            RaftchaosError: If the write takes longer than `limits.UNDO_WRITE`. The mark is then written later, at the
-                latest before the next run is opened.
+            RaftchaosError: If the write takes longer than `limits.UNDO_WRITE_TIMEOUT`. The mark is then written later,
+                at the latest before the next run is opened.
         """
         self._pending_marks[run] = effects
         if self._stalled_write is not None and not self._stalled_write.done():

@@ -4,7 +4,8 @@
 
 A worker process does the work, because a process that is blocked on a disk cannot exit and would block the user's
 shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will report
-again. If it misses that deadline, the caller returns and the worker continues alone.
+again. If it misses that deadline, the caller returns and the worker continues alone. `--patience` is the number of
+seconds for which failed reverts are retried.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from raftchaos.subprocesses import spawn
 RETRY_TIMEOUT_SECONDS: Final = 10.0
 """How long failed reverts are retried."""
 _STARTUP_TIMEOUT_SECONDS: Final = 10.0
-"""Python starts slowly on a busy machine."""
+"""How long the worker may take to send its first report. Python starts slowly on a busy machine."""
 _PASS_TIMEOUT_SECONDS: Final = 10.0
 _DISK_TIMEOUT_SECONDS: Final = 3.0
 _LOCK_TIMEOUT_SECONDS: Final = 1.0

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
-from raftchaos.faults.runtime import counters as effects_of
+from raftchaos.faults.runtime import counters
 from raftchaos.files import short_socket_path
 from raftchaos.records.wire import send_request
 
@@ -53,7 +53,7 @@ _FIRST_SLOW_RANK: Final = _STEP_PREFIXES_BY_RANK.index("resources.restore")
 
 
 StepOutcome = dict[str, int] | RevertFailed
-"""The effect counters of a step, or the error because of which it must be retried."""
+"""The effect counters of a step, or the error if the step must be retried."""
 
 
 class UndoPass:
@@ -136,7 +136,7 @@ class UndoPass:
             {"touched": 0} for _ in range(max((fault for fault, *_ in outcomes), default=-1) + 1)
         ]
         for fault, effect, _ in outcomes:
-            effects_of.add(totals[fault], effect)
+            counters.add(totals[fault], effect)
         return tuple(totals), "; ".join(dict.fromkeys(failure for *_, failures in outcomes for failure in failures))
 
     def _undo_injection(
@@ -151,7 +151,7 @@ class UndoPass:
                 outcome = batched[index] if index in batched else self._handler_for(str(step.get("do")))(step)
                 if isinstance(outcome, RevertFailed):
                     raise outcome
-                effects_of.add(total, outcome)
+                counters.add(total, outcome)
             except RevertFailed as error:
                 failures.append(str(error))
             except Exception as error:  # noqa: BLE001 - a failed step must not stop the other steps

@@ -42,7 +42,7 @@ class UndoRecord:
     by: str = ""
     """The process that reverted the run: `main`, `reaper` or `command`."""
     holder: str = ""
-    """The process whose lifetime limits the faults, as `PID START`. Empty if the node's lease limits them."""
+    """The PID and start time of the process with which the faults end, or "" if they end with the node's lease."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.faults.journal.plan import UndoPass, may_hang
 from raftchaos.faults.journal.records import Effects, UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.runtime import counters as effects_of
+from raftchaos.faults.runtime import counters
 
 SLOW_STEP_TIMEOUT_SECONDS: Final = 1.6
 """How long a pass waits for steps that may hang. A plug-in may take this long."""
@@ -69,7 +69,7 @@ class Reverter:
 
     def _record_outcome(self, run: str, effects: Effects, problem: str) -> str:
         if not problem:
-            self.unmarked[run] = effects_of.max_per_fault(self._earlier_effects.pop(run, ()), effects)
+            self.unmarked[run] = counters.max_per_fault(self._earlier_effects.pop(run, ()), effects)
         return problem
 
     def require_second_pass(self) -> None:
@@ -88,7 +88,7 @@ class Reverter:
         reverted = dict(self.unmarked)
         load_past = self._journal.load_past_effects
         self._journal.mark_all_done(
-            {run: effects_of.sum_per_fault(load_past(run), effects) for run, effects in reverted.items()},
+            {run: counters.sum_per_fault(load_past(run), effects) for run, effects in reverted.items()},
             self._process_name,
         )
         for run in reverted:

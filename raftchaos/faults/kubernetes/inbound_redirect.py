@@ -213,19 +213,19 @@ class PodRedirector:
         port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         assert port.listener is not None
-        parts = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
-        parts.add_live_set(
+        builder = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
+        builder.add_live_set(
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
         proxy_port = port.listener.getsockname()[1]
         if port.calls:
-            outbound_redirect.add_rules(parts, port.port, proxy_port)
+            outbound_redirect.add_rules(builder, port.port, proxy_port)
         else:
-            live_set = parts.qualified_name("live")
+            live_set = builder.qualified_name("live")
             statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
-            parts.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
+            builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
         existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.calls else []
-        (problem,) = await run_blocking(install_rules, [(port.netns, parts.render())], self._host.inherited_fds)
+        (problem,) = await run_blocking(install_rules, [(port.netns, builder.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end

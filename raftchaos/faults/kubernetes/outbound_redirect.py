@@ -68,14 +68,14 @@ def certificate_volume(pod: Pod) -> Path:
     return KUBELET_PODS_DIRECTORY / pod.uid / _CERTIFICATE_VOLUME
 
 
-def add_rules(parts: NftScriptBuilder, port: int, proxy_port: int) -> None:
+def add_rules(builder: NftScriptBuilder, port: int, proxy_port: int) -> None:
     """Add rules that redirect new connections for `port` of any remote host to the local `proxy_port`."""
     bypass_mesh = [f"meta mark {PROXY_SOCKET_MARK} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
-    parts.add_chain("pass", bypass_mesh, base_chain_spec("nat", "output", _PRIORITY_BEFORE_MESH))
+    builder.add_chain("pass", bypass_mesh, base_chain_spec("nat", "output", _PRIORITY_BEFORE_MESH))
     # Match only SYN packets. If connection tracking was off until now, the kernel considers existing connections new.
     new_connection = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
-    redirect = f"meta nfproto @{parts.qualified_name('live')} {new_connection} redirect to :{proxy_port}"
-    parts.add_chain("turn", [redirect], base_chain_spec("nat", "output", _PRIORITY_AFTER_MESH))
+    redirect = f"meta nfproto @{builder.qualified_name('live')} {new_connection} redirect to :{proxy_port}"
+    builder.add_chain("turn", [redirect], base_chain_spec("nat", "output", _PRIORITY_AFTER_MESH))
 
 
 async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket]:

@@ -15,7 +15,7 @@ from raftchaos.errors import ApiServerFailed, RevertFailed
 from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Kubernetes
 
 _REQUEST_TIMEOUT_SECONDS: Final = 1.3
-"""The timeout of each request. Both requests of a revert must fit into `limits.REVERT`."""
+"""The timeout of each request. Both requests of a revert must fit into `limits.REVERT_BUDGET`."""
 _PATCH_TEST_FAILED_STATUS: Final = 422
 """The HTTP status for a JSON Patch whose `test` operation fails."""
 _NODE_LABEL: Final = "raftchaos.io/undo"
@@ -34,7 +34,7 @@ This keeps a user who can write ConfigMaps from making arbitrary changes with th
 
 
 def store_undo_step(step: dict[str, Any], node: str) -> None:
-    """Store an undo step in the ConfigMap that its field `store_undo_step` names. Raises `ApiServerFailed`."""
+    """Store an undo step in the ConfigMap that its field `note` names. Raises `ApiServerFailed`."""
     metadata = {"name": step["note"], "labels": {_NODE_LABEL: node}}
     config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"step": json.dumps(step)}}
     Kubernetes(str(step["server"])).request("POST", _config_maps_path(), config_map)

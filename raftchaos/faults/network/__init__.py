@@ -5,7 +5,7 @@ them through a queueing discipline (qdisc) that limits or delays them. Each peer
 so the host's configuration is never changed. Every rule first checks a set whose elements expire with the lease. The
 kernel therefore ends a fault even if all processes of the peer are killed.
 
-The faults are `partition`, `packet_loss`, `packet_reject`, `dns_failure`, `netem_parameters` and `network_bandwidth`.
+The faults are `partition`, `packet_loss`, `packet_reject`, `dns_failure`, `network_delay` and `network_bandwidth`.
 They build on these modules:
 
 - `nft_fault` and `tc_fault` contain the base classes.

@@ -1,4 +1,4 @@
-"""The `netem_parameters` fault, which delays outgoing packets.
+"""The `network_delay` fault, which delays outgoing packets.
 
 Its parameters are defined in `raftchaos.model.faults.host.network_delay`.
 """

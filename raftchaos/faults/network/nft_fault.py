@@ -40,6 +40,8 @@ from raftchaos.threads import Batcher, run_blocking
 
 P = TypeVar("P", bound=NamespaceParameters)
 
+NetworkParametersT = TypeVar("NetworkParametersT", bound=NetworkParameters)
+
 
 @dataclass(frozen=True, slots=True)
 class TargetLocation:
@@ -365,9 +367,6 @@ def _remaining_lease_seconds(lease_end: float) -> float:
     if seconds <= 0:
         raise Refused("the lease has ended")
     return seconds
-
-
-NetworkParametersT = TypeVar("NetworkParametersT", bound=NetworkParameters)
 
 
 class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT]):

@@ -57,7 +57,7 @@ _DELETE_OBJECT = 20
 _CREATE = 0x400
 _APPEND = 0x800
 _PROTOCOLS: Final = (2, 10)
-"""NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `list_live` set."""
+"""NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
 _COUNTER_TYPE_ATTRIBUTE: Final = encode_attribute(3, struct.pack(">I", 1))
 _MAX_BATCH_SIZE: Final = 250
 """The limit on injections per transaction, so that the kernel's replies fit into a default socket buffer."""
@@ -83,6 +83,9 @@ _INJECTION_OBJECT_TYPES: Final = (
 """The object types that an injection owns: the delete message, the list message, and the name attribute."""
 _MAX_DELETE_ATTEMPTS: Final = 20
 
+NamespacedScript = tuple[NetNamespace, str]
+"""A namespace and the `nft -f` script that creates rules in it."""
+
 
 def list_tables() -> list[str]:
     """Return the names of all tables of the inet family."""
@@ -101,7 +104,7 @@ def list_live(table: str) -> dict[str, str]:
 
 
 def is_live(table: str, name: str) -> bool:
-    """Return whether an injection's rules are active, which means that its `list_live` set has elements."""
+    """Return whether an injection's rules are active, which means that its `live` set has elements."""
     return any(parse_attributes(body).get(3) for body in _query(_GET_ELEMENT, _live_set_attributes(table, name)))
 
 
@@ -295,10 +298,6 @@ def _parse_comment(user_data: bytes) -> str:
             return decode_string(user_data[offset + 2 : offset + 2 + user_data[offset + 1]])
         offset += 2 + user_data[offset + 1]
     return ""
-
-
-NamespacedScript = tuple[NetNamespace, str]
-"""A namespace and the `nft -f` script that creates rules in it."""
 
 
 def install_rules(scripts: Sequence[NamespacedScript], fds: Sequence[int] = ()) -> list[Exception | None]:

@@ -19,7 +19,7 @@ class NftScriptBuilder:
         self._rules: list[str] = []
 
     def add_live_set(self, comment: str, timeout: float) -> None:
-        """Add the `add_live_set` set, which every rule checks first. Its elements expire after `timeout` seconds."""
+        """Add the `live` set, which every rule checks first. Its elements expire after `timeout` seconds."""
         milliseconds = max(1, int(timeout * 1000))
         definition = f'typeof meta nfproto; flags timeout; comment "{comment}"'
         self.add_set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])

@@ -44,6 +44,16 @@ COUNTERS: Final = (INCOMING, OUTGOING, PASSED, "dropped")
 _MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
 
+_RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
+"""Rejects TCP packets except for resets, because the fault's own resets to this node arrive over loopback."""
+_REJECT_STATEMENTS: Final = {
+    "tcpReset": (_RESET_STATEMENT,),
+    "portUnreachable": ("{} reject with icmpx type port-unreachable",),
+    "hostUnreachable": ("{} reject with icmpx type host-unreachable",),
+    "adminProhibited": ("{} reject with icmpx type admin-prohibited",),
+    "closed": (_RESET_STATEMENT, "meta l4proto udp {} reject with icmpx type port-unreachable"),
+}
+
 
 @dataclass(frozen=True, slots=True)
 class PacketMatch:
@@ -135,17 +145,6 @@ def drop_action(percent: float) -> PacketAction:
         (f"{condition}counter name {OUTGOING} drop", *count_passed),
         True,
     )
-
-
-_RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
-"""Rejects TCP packets except for resets, because the fault's own resets to this node arrive over loopback."""
-_REJECT_STATEMENTS: Final = {
-    "tcpReset": (_RESET_STATEMENT,),
-    "portUnreachable": ("{} reject with icmpx type port-unreachable",),
-    "hostUnreachable": ("{} reject with icmpx type host-unreachable",),
-    "adminProhibited": ("{} reject with icmpx type admin-prohibited",),
-    "closed": (_RESET_STATEMENT, "meta l4proto udp {} reject with icmpx type port-unreachable"),
-}
 
 
 def reject_action(answer: str, percent: float = 100) -> PacketAction:

@@ -16,7 +16,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.process import containers, pods
 from raftchaos.faults.process.procfs import iter_processes, oldest_pid
-from raftchaos.faults.process.selector import make_target_name as shortened
+from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
 from raftchaos.model.faults.network_base import Namespace, NamespaceParameters
 from raftchaos.model.state.resolved import Pod
@@ -169,7 +169,7 @@ def target_name(
         labels += [f"{label}={port}" for port in getattr(parameters, attribute, None) or ()]
     if protocol := getattr(parameters, "protocol", None):
         labels.append(protocol)
-    return shortened(kind, ",".join(labels) or "all")
+    return make_target_name(kind, ",".join(labels) or "all")
 
 
 def interface_target(namespace: NetNamespace, interface: str) -> str:

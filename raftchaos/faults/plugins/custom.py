@@ -25,7 +25,7 @@ _MAX_OUTPUT_BYTES = 4096
 
 
 class CustomFault(CatalogueFault[CustomParameters]):
-    """Runs executable plug-ins. The target is `plugin:<name>`, so a node runs each one once at a time."""
+    """Runs executable plug-ins. The target is `plugin:<name>`, so each is active at most once per node."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, CustomParameters, host)

@@ -103,7 +103,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         return {"touched": 0} if pause is None else self._current_effect(pause)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose process another program has resumed. A process that exited is not lost."""
+        """Return the injections whose process another program has resumed. Processes that have exited are omitted."""
         return {
             key_and_target: "the process was resumed by another program"
             for key_and_target, pause in self._pauses.items()

@@ -1,4 +1,4 @@
-"""The `process_restart` fault, which restarts a service through systemd or an operator's command.
+"""The `process_restart` fault, which restarts a service through systemd or a plug-in command.
 
 The command's success is not taken as proof: only processes that have exited count as restarted. The parameters are
 defined in `raftchaos.model.faults.host.process_restart`.

@@ -26,6 +26,15 @@ _PF_KTHREAD: Final = 0x0020_0000
 _MAX_COMMAND_LINE_BYTES: Final = 16 * 1024
 """Longer command lines are truncated."""
 
+_TCP_LISTEN: Final = "0A"
+"""The state of a listening socket in /proc/net/tcp (see include/net/tcp_states.h)."""
+_TCP_CLOSE: Final = "07"
+"""The state of an unconnected UDP socket, which accepts packets from any sender."""
+_SO_ACCEPTCON: Final = 1 << 16
+"""The flag of a listening socket in /proc/net/unix (see include/linux/net.h)."""
+_JAVA_ATTACH_SOCKET: Final = "/.java_pid"
+"""Part of the name of a socket that a JVM opens only when a tool attaches to it, not at startup."""
+
 
 @dataclass(frozen=True, slots=True)
 class ProcessStatus:
@@ -197,16 +206,6 @@ class ProcessHandle:
         except ProcessLookupError:
             return False
         return True
-
-
-_TCP_LISTEN: Final = "0A"
-"""The state of a listening socket in /proc/net/tcp (see include/net/tcp_states.h)."""
-_TCP_CLOSE: Final = "07"
-"""The state of an unconnected UDP socket, which accepts packets from any sender."""
-_SO_ACCEPTCON: Final = 1 << 16
-"""The flag of a listening socket in /proc/net/unix (see include/linux/net.h)."""
-_JAVA_ATTACH_SOCKET: Final = "/.java_pid"
-"""Part of the name of a socket that a JVM opens only when a tool attaches to it, not at startup."""
 
 
 def pids_listening_on_port(port: int, candidates: Iterable[ProcessStatus], namespace_pid: int = 0) -> frozenset[int]:

@@ -1,4 +1,8 @@
-"""Find the processes that match a selection, and refuse those that must never be affected."""
+"""Find the processes that match a selection, and refuse those that must never be affected.
+
+A *selection* matches processes by name, command line, PID file, port or container. It is refused entirely if it matches
+the peer itself, a stressor or init.
+"""
 
 from __future__ import annotations
 

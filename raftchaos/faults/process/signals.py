@@ -1,4 +1,8 @@
-"""Sending a signal does not prove that it had an effect, so delivery is confirmed in /proc/PID/status."""
+"""Send a signal to a process and confirm that it was delivered.
+
+A successful send proves nothing, because the process may ignore or block the signal. Delivery is therefore checked
+against the signal masks in /proc/PID/status.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Adapts the faults that the data plane implements to the `Fault` interface.
 
-This module resolves the target proxies and forwards requests to the data plane. For a fault on a pod, it also starts a
-proxy in the pod and redirects connections to it.
+The *data plane* is the process that runs all proxies of a node. This module resolves the target proxies and forwards
+requests to it. For a fault on a pod, it also starts a proxy in the pod and redirects connections to it.
 """
 
 from __future__ import annotations
@@ -182,9 +182,9 @@ async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fau
 
 
 def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
-    """Encode parameters for the proxy process, including the internal ones that documents cannot set.
+    """Encode parameters for the data plane, including the internal ones that documents cannot set.
 
-    Those that choose the proxy are left out, because a `FaultSpec` names one proxy itself.
+    The parameters that choose the proxy are left out, because a `FaultSpec` names its proxy itself.
     """
     encoded: dict[str, Any] = to_builtins(parameters)
     return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}

@@ -6,7 +6,9 @@ A lock in the data directory admits one reaper at a time, and a second one exits
 when the main process is dead and everything is reverted, or when the main process asks it to during shutdown. It has
 few dependencies and no other duties, so that it keeps working when everything else fails.
 
-`ReaperJournal` does all file I/O in one thread and caches the open records, so a hung disk blocks no revert.
+The *lease* is the time until which the node may keep faults active. The *undo journal* has an open record for each run
+that may still be active, and a *done mark* for each that was reverted. `ReaperJournal` does all file I/O in one thread
+and caches the open records, so a hung disk blocks no revert.
 """
 
 from __future__ import annotations
@@ -41,13 +43,25 @@ LOCK_POLL_SECONDS: Final = 0.01
 DISK_TIMEOUT_SECONDS: Final = 0.25
 """After this time the disk counts as hung, and the reaper stops waiting for it until it has responded."""
 
+EXIT_ALREADY_RUNNING: Final = 75
+_REAPER_LOCK_TIMEOUT_SECONDS: Final = 1.0
+"""How long a new reaper waits for its lock, which other processes hold briefly to test whether a reaper runs."""
+_TICK_SECONDS: Final = 0.2
+"""How often the lease is checked. The timeout of `select` stops during a system suspend, but the lease does not."""
+RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
+"""The first and the longest delay before a failed revert is retried."""
+_MARK_RETRY_SECONDS: Final = 30.0
+"""How long after the main process's death the reaper retries done marks that the disk rejects."""
+_MAX_SLOW_REVERTS: Final = 32
+"""The number of undo plans with steps that may hang that can run concurrently."""
+
 
 class ReaperJournal:
     """The reaper's access to the undo journal, with timeouts. `thread` must run one call at a time."""
 
-    def __init__(self, journal: UndoJournal, undoer: Reverter, thread: Executor) -> None:
+    def __init__(self, journal: UndoJournal, reverter: Reverter, thread: Executor) -> None:
         self._journal = journal
-        self._reverter = undoer
+        self._reverter = reverter
         self._thread = thread
         self._cached_records: list[UndoRecord] = []
         self._reading: Future[list[UndoRecord]] | None = None
@@ -106,19 +120,6 @@ class ReaperJournal:
             self._reverter.mark_done()
         finally:
             self._journal.unlock()
-
-
-EXIT_ALREADY_RUNNING: Final = 75
-_REAPER_LOCK_TIMEOUT_SECONDS: Final = 1.0
-"""This is longer than another process holds the reaper's lock to test whether a reaper is running."""
-_TICK_SECONDS: Final = 0.2
-"""How often the lease is checked. The timeout of `select` stops during a system suspend, but the lease does not."""
-RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
-"""The first and the longest delay before a failed revert is retried."""
-_MARK_RETRY_SECONDS: Final = 30.0
-"""How long after the main process's death the reaper retries done marks that the disk rejects."""
-_MAX_SLOW_REVERTS: Final = 32
-"""The number of undo plans with steps that may hang that can run concurrently."""
 
 
 class Reaper:

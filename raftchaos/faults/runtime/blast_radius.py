@@ -90,7 +90,7 @@ def _unit_radius(name: str, parameters: Parameters, node: NodeContext) -> Target
 
 
 def _command_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Return the entire node, since a command can do anything, with the pods of the selected processes."""
+    """Return the entire node, since a command can do anything. The selected processes' pods are named too."""
     selects = isinstance(parameters, ProcessSelection) and parameters.has_selector
     selected = _radius_of_pids(_selected_pids(parameters, node)) if selects else TargetBlastRadius()
     return _ENTIRE_NODE._replace(pods=selected.pods)
@@ -144,7 +144,7 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
 
 
 def _interface_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Take the interface from the target's name, because it may have been derived from the routes."""
+    """Return the radius of the interface in the target's name. The parameters may name no interface."""
     return _traffic_radius(name, parameters, node, name.rpartition(",")[2])
 
 

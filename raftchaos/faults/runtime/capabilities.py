@@ -160,8 +160,8 @@ _CAPABILITY_REMEDY: Final = (
 )
 
 REQUIREMENTS: Final[dict[str, Requirement]] = {
-    need.name: need
-    for need in (
+    requirement.name: requirement
+    for requirement in (
         Requirement(
             "proxy", "a proxy of the node that relays the traffic", "add one with `raftchaos proxy add`", _always_met
         ),

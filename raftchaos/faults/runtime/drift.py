@@ -1,6 +1,8 @@
 """Drift detection: compares the undo journal with the faults that are really active.
 
-The active faults are read back from the kernel, the processes and the data plane.
+The journal's open records say which faults should be active. The active faults are read back from the kernel, the
+processes and the data plane. Each record then *claims* the observed faults that belong to it. A fault that no record
+claims is left over, and one that is recorded but not observed is missing.
 """
 
 from __future__ import annotations
@@ -46,10 +48,12 @@ async def take_inventory(
     observed = dict(zip(names, observations, strict=True))
     unclaimed = {(name, key, target) for name, active in observed.items() for key, target in active or ()}
     records = list(records)
-    counted = (
+    injections_to_count = (
         [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
     )
-    effect_by_id = dict(zip(map(id, counted), await asyncio.gather(*map(_current_effect, counted)), strict=True))
+    effect_by_id = dict(
+        zip(map(id, injections_to_count), await asyncio.gather(*map(_current_effect, injections_to_count)), strict=True)
+    )
     inventory: list[ObservedFault] = []
     for record in records:
         injections = injections_by_run.get(record.run, ())
@@ -83,7 +87,7 @@ def run_of_key(key: str) -> str:
 
 
 def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:
-    """Claim the observed faults of a record that an earlier incarnation or another holder wrote."""
+    """Claim the observed faults of a record that this main process did not write, removing them from `unclaimed`."""
     claimed = sorted(identity for identity in unclaimed if run_of_key(identity[1]) == record.run)
     unclaimed.difference_update(claimed)
     if not claimed:

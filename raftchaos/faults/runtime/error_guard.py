@@ -1,4 +1,4 @@
-"""Contains bugs in fault implementations, so that an unexpected exception does not crash the peer."""
+"""Keeps a bug in a fault from crashing the peer, by turning unexpected exceptions into ordinary errors."""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 The order of an injection guarantees that the fault can always be reverted: take the journal's lock, check the lease,
 sync the undo record, inject, unlock. Any process that finds an open record may revert it. A record that is marked done
 is never reverted again.
+
+A *run* is one step of a task on this node, and an *injection* is one of its faults on one target. A *beat* is one
+active period of a fault that is switched on and off. An *incarnation* is one life of the peer's main process. The
+callback `permit` returns the end of the node's lease, or raises `Refused` if the run may not inject now.
 """
 
 from __future__ import annotations
@@ -265,7 +269,7 @@ class FaultExecutor:
         )
         try:
             async with self._journal.locked():
-                self._check(epoch)
+                self._check_may_inject(epoch)
                 permit()
                 if run in self._journal.contents.records:
                     raise Conflict(f"the run {run} was started before; a run is started once")
@@ -273,7 +277,7 @@ class FaultExecutor:
                 self._has_injections.set()
                 await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections))
                 lease_end = permit()  # Check again, because the write may have been slow.
-                self._check(epoch)
+                self._check_may_inject(epoch)
                 problem = await self._inject(
                     [injection for injection in injections if injection.first_beat.delay == 0], lease_end, permit
                 )
@@ -338,7 +342,7 @@ class FaultExecutor:
             injection.first_beat = next(injection.beats)
         return injection
 
-    def _check(self, epoch: int) -> None:
+    def _check_may_inject(self, epoch: int) -> None:
         """Raise `Refused` unless the node is ready and no other process has reverted records since `epoch`."""
         if not self.ready:
             raise Refused("the reaper or the proxy process of this node is not ready")
@@ -442,9 +446,8 @@ class FaultExecutor:
             recorded = await self._journal.mark_done(run, self._effects[run])
         except RaftchaosError as error:
             return f"its revert could not be recorded: {error}"
-        self._effects[run] = counters.max_per_fault(
-            self._effects[run], recorded
-        )  # The reaper may have reverted the run first.
+        # The reaper may have reverted the run first.
+        self._effects[run] = counters.max_per_fault(self._effects[run], recorded)
         return None
 
     async def forget(self, run: str) -> None:

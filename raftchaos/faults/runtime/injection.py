@@ -1,6 +1,7 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
-An injection is one fault of a run on one target.
+An *injection* is one fault of a run on one target. Its *effect* is a set of counters that record what it did, of which
+`touched` is zero if it did nothing. A *beat* is one active period of a fault that is switched on and off.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class Injection:
 
 
 TargetReporter = Callable[[Fault, Parameters, tuple[str, ...]], tuple[str, ...]]
-"""Turns the resolved targets of a fault into the strings that the caller wants, before a step begins."""
+"""Turns the resolved targets of a fault into a result: either the targets themselves or the text of a dry run."""
 
 
 def report_targets(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
@@ -197,6 +198,6 @@ async def _wait_until_forbidden(permit: Callable[[], float]) -> str:
 
 
 def fault_seed(seed: int, step: str, index: int) -> int:
-    """Derive the seed of one fault of a step. All nodes and attempts get the same, and so sample alike."""
+    """Derive the seed of one fault of a step. It is the same on all nodes and in all attempts."""
     digest = hashlib.sha256(f"{seed}/{step}/{index}".encode()).digest()
     return int.from_bytes(digest[:8], "big") & MAX_SEED

@@ -1,11 +1,9 @@
-"""Monitors active runs for events that end them before their duration is over.
+"""Monitors active runs for the events that end them before their duration is over.
 
-A fault can end without being reverted, for example if its stressor is killed or its rules are deleted. The run then
-fails.
-
-If a target exits and is replaced, `ReplacementMonitor` ends the run so that it can move to the new target.
-
-A one-shot run lasts until the targets that it terminated are serving again (`wait_for_recovery`).
+- A fault ends without being reverted, for example because its stressor is killed or its rules are deleted. The run then
+  fails (`find_ended_faults`).
+- A target exits and is replaced. The run ends so that it can move to the new target (`ReplacementMonitor`).
+- The targets that a one-shot fault terminated are serving again, which completes its run (`wait_for_recovery`).
 """
 
 from __future__ import annotations
@@ -30,6 +28,14 @@ from raftchaos.model.state.runs import AWAY_MS_COUNTER, RunId
 from raftchaos.threads import run_blocking
 
 log = logging.getLogger(__name__)
+
+_PROCESS_TARGET_PREFIX: Final = "process:"
+_SURVIVAL_SECONDS: Final = 3.0
+"""A target that keeps serving for this long has survived the fault. A program may finish its work before it exits."""
+_MIN_POLL_SECONDS = 0.1
+_MAX_POLL_SECONDS = 1.0
+_POLL_FRACTION = 0.1
+"""The poll interval is this fraction of the elapsed time, within the two bounds above."""
 
 
 async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]) -> dict[str, str]:
@@ -63,9 +69,6 @@ async def _query_ended_injections(fault: Fault) -> EndedInjections:
             "could not check whether the fault %s is still active: %s", fault.type, str(error) or "it took too long"
         )
         return {}
-
-
-_PROCESS_TARGET_PREFIX: Final = "process:"
 
 
 class TrackedTargets(NamedTuple):
@@ -155,14 +158,6 @@ class ReplacementMonitor:
         except RaftchaosError:  # There is no replacement yet.
             return False
         return bool(tracked.pods) or not tracked.targets.issuperset(current_targets)
-
-
-_SURVIVAL_SECONDS: Final = 3.0
-"""A target that keeps serving for this long has survived the fault. A program may finish its work before it exits."""
-_MIN_POLL_SECONDS = 0.1
-_MAX_POLL_SECONDS = 1.0
-_POLL_FRACTION = 0.1
-"""The poll interval is this fraction of the elapsed time, within the two bounds above."""
 
 
 async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> None:

@@ -1,6 +1,8 @@
 """The base class of the faults that run a stressor in a worker process.
 
-The main process starts the worker, sends it each new end of the lease, and stops it.
+A *stressor* is the code that consumes a resource, and the *worker* is the child process that runs it. The main process
+starts the worker, sends it each new end of the lease, and stops it. A *token* in their environment identifies the
+worker's processes, so that the undo step can find them.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Find control groups (cgroups), create them for stressors, and limit their disk I/O.
 
-Where the machine allows it, each stressor gets its own cgroup, so that all of its processes can be killed at once.
-
 The *current* cgroups are those of this process or, within `use_cgroups_of`, those of a container. /proc/PID/cgroup
 gives their paths but not where these are mounted: a container may have its own cgroup mounted as the root, and a
 process in a cgroup namespace may see the host's mount. Every mount is therefore tried, and a directory counts only if
 it lists the process as a member.
+
+Where the machine allows it, each *stressor* (the processes that consume a resource for a fault) gets its own cgroup, so
+that all of its processes can be killed at once.
 
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """
@@ -25,6 +26,15 @@ UNIFIED: Final = ""
 """The controller name that selects the cgroup v2 hierarchy itself."""
 _CGROUP_OWNER_PID: Final[ContextVar[int]] = ContextVar("beside", default=0)
 _INIT_PROC_DIR: Final = "/proc/1"
+
+_CGROUP_PREFIX: Final = "raftchaos-"
+_REMOVE_TIMEOUT_SECONDS: Final = 0.3
+_POLL_INTERVAL_SECONDS: Final = 0.01
+IO_LIMIT_KEYS: Final = ("rbps", "wbps", "riops", "wiops")
+NO_IO_LIMIT: Final = "max"
+_STAT_KEY_BY_LIMIT: Final = dict(zip(IO_LIMIT_KEYS, ("rbytes", "wbytes", "rios", "wios"), strict=True))
+_THROTTLE_SLICE_SECONDS: Final = 0.02
+"""The time slice in which the kernel throttles I/O. On spinning disks it is five times as long."""
 
 
 @contextlib.contextmanager
@@ -115,11 +125,6 @@ def _candidate_dirs(mount_point: Path, root: str, path: str) -> Iterator[Path]:
     yield mount_point
 
 
-_CGROUP_PREFIX: Final = "raftchaos-"
-_REMOVE_TIMEOUT_SECONDS: Final = 0.3
-_POLL_INTERVAL_SECONDS: Final = 0.01
-
-
 def unified_mount_point() -> Path | None:
     """Return the mount point of cgroup v2, even if v1 is mounted too, or None if there is none."""
     with contextlib.suppress(OSError):
@@ -173,12 +178,6 @@ def remove_cgroup(path: str) -> None:
             time.sleep(_POLL_INTERVAL_SECONDS)
         else:
             return
-
-
-IO_LIMIT_KEYS: Final = ("rbps", "wbps", "riops", "wiops")
-NO_IO_LIMIT: Final = "max"
-_STAT_KEY_BY_LIMIT: Final = dict(zip(IO_LIMIT_KEYS, ("rbytes", "wbytes", "rios", "wios"), strict=True))
-_THROTTLE_SLICE_SECONDS: Final = 0.02  # It is five times as long for spinning disks.
 
 
 def disk_device(path: str) -> str:

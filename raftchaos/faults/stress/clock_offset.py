@@ -9,7 +9,7 @@ import os
 from typing import Any
 
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.process.selector import make_target_name as shortened
+from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.model.faults.host.clock_offset import FAULT, ClockOffsetParameters
@@ -30,7 +30,7 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
     def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the command as the target, provided that it exists and no other user can modify it."""
         path = plugin_executable(self._host.plugins, parameters.command[0])
-        return (shortened("command", path.name),)
+        return (make_target_name("command", path.name),)
 
     def stressor_parameters(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the command with its full path, the offset, and the path of libfaketime."""

@@ -92,7 +92,7 @@ class DiskFill(StressorFault[DiskFillParameters]):
                     yield description
 
     def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
-        """Return the bytes to leave free. The floor is higher where the machine or this peer needs to write."""
+        """Return the bytes to leave free. The amount is higher where the machine or this peer needs to write."""
         return max(
             parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES if any(self._critical_contents(path)) else 0
         )

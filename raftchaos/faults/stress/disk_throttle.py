@@ -139,7 +139,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return {**transferred, "touched": throttle.touched}
 
     async def ended_early(self) -> EndedInjections:
-        """Report nothing as lost, but poll the counters, since throttling is visible only while it happens."""
+        """Report no injection, but poll the counters, since throttling is visible only while it happens."""
         for throttle in self._throttles.values():
             if throttle.effect is None:
                 with contextlib.suppress(OSError):

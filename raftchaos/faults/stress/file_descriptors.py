@@ -146,7 +146,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         return await super().effects(key, target) if limit is None else self._effect(limit)
 
     async def ended_early(self) -> EndedInjections:
-        """Return lost stressors. Also poll the limited processes, which may hit their limit only briefly."""
+        """Return the stressors that have ended. Also poll the limited processes, which may hit their limit briefly."""
         await run_blocking(lambda limited: [limit.poll() for limit in limited], list(self._limit_injections.values()))
         return await super().ended_early()
 

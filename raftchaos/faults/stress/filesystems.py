@@ -1,9 +1,9 @@
-"""Inspect file systems as the programs under test see them.
+"""Measure the free space of file systems, and check the directories to which disk faults write.
 
-A path belongs to the file system that is currently mounted there. Free space is what a non-root user can use, within
-the directory's quota.
+A path belongs to the file system that is currently mounted there. Free space is what the programs under test would see:
+the amount that a non-root user can use, within the directory's quota.
 
-A stressor writes only to a directory that has passed `check_writable`, and its target is `path:<directory>`.
+A disk fault writes only to a directory that has passed `check_writable`. Its target is `path:<directory>`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,12 @@ from raftchaos.model.state.resolved import Pod
 
 _IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
 _USAGE_COMPARISONS: Final = 3
+"""How often the usage of two file systems is compared before they count as different."""
 _STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`.
+
+_TARGET_PREFIX: Final = "path:"
+_MAX_PATH_LENGTH: Final = 240
+"""The longest path that fits into a target name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,11 +168,6 @@ def _ancestor_pids() -> list[int]:
     while lineage[0] and (status := read_stat(lineage[0])) is not None:
         lineage.insert(0, status.parent)
     return lineage[1:]
-
-
-_TARGET_PREFIX: Final = "path:"
-_MAX_PATH_LENGTH: Final = 240
-"""The longest path that fits into a target name."""
 
 
 def resolve_directory(path: str, pod: Pod | None) -> str:

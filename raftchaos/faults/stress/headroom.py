@@ -1,4 +1,4 @@
-"""Compute how much memory, CPU time, and how many processes and open files a stressor may take.
+"""Compute the *headroom*: the memory, CPU time, processes and open files that a stress fault may safely take.
 
 The tightest limit applies, whether it comes from the machine or from a cgroup. That includes ancestor cgroups, such as
 a slice or a pod, and whatever other processes use in them is not available. Inactive page cache counts as free memory,
@@ -32,6 +32,14 @@ _MEMORY_LIMIT_FILES: Final = (
     ("memory.memsw.limit_in_bytes", "memory.memsw.usage_in_bytes"),
 )
 """The files that hold a limit and the matching usage, for cgroup v2 and v1."""
+
+_CPU_QUOTA_SHARE: Final = 0.8  # The rest of a cgroup's CPU quota is left for the peer.
+_WORKER_OWN_FILES: Final = 32
+"""The descriptors that a worker needs for itself."""
+_KERNEL_BYTES_PER_FILE: Final = 512
+"""The kernel memory that one open file takes."""
+_OVERHEAD_PROCESSES: Final = 4
+"""The processes that a stressor needs in addition to those that generate load."""
 
 
 def total_memory() -> int:
@@ -94,16 +102,6 @@ def _read_memory_stat(folder: Path) -> dict[str, int]:
             name, value = line.split()
             statistics[name] = int(value)
     return statistics
-
-
-_CPU_QUOTA_SHARE: Final = 0.8  # The rest of a cgroup's CPU quota is left for the peer.
-
-_WORKER_OWN_FILES: Final = 32
-"""The descriptors that a worker needs for itself."""
-_KERNEL_BYTES_PER_FILE: Final = 512
-"""The kernel memory that one open file takes."""
-_OVERHEAD_PROCESSES: Final = 4
-"""The processes that a stressor needs in addition to those that generate load."""
 
 
 def process_headroom() -> int:

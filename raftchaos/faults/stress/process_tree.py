@@ -1,9 +1,10 @@
-"""Find, kill and measure the processes of a stressor.
+"""Find, kill and measure the processes of a stressor, which consume a resource for a fault.
 
-They are identified by a token in an environment variable, which all descendants inherit. The undo record cannot contain
-PIDs, because it is written before the first process starts.
+These processes are identified by a *token* in an environment variable, which all descendants inherit. The undo record
+cannot contain their PIDs, because it is written before the first process starts.
 
-CPU time and disk I/O are summed over a worker's descendants, including those that have exited.
+The functions that measure run in the stressor's first process. They sum the CPU time and disk I/O of its descendants,
+including those that have exited.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ from raftchaos.faults.reaper.pid_watch import read_stat
 TOKEN_VARIABLE: Final = "RAFTCHAOS_LOAD"
 """The environment variable that holds the token of the stressor to which a process belongs."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
+
+_TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 
 
 def make_token(owner: str, key: str, target: str) -> str:
@@ -100,9 +103,6 @@ def _wait_for_any_exit(pidfds: list[int]) -> None:
     for fd in pidfds:
         poll.register(fd, select.POLLIN)
     poll.poll(_POLL_INTERVAL_SECONDS * 1000)
-
-
-_TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 
 
 def descendants(pid: int) -> Iterator[int]:

@@ -1,4 +1,4 @@
-"""The worker process, which runs one stressor.
+"""The worker process, which runs one stressor: the code that consumes a resource for a fault.
 
     python -m raftchaos.faults.stress.worker
 

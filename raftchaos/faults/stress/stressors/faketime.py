@@ -1,9 +1,7 @@
 """The stressor of `clock_offset`, which runs a command under libfaketime.
 
-Its `touched` counter is the number of processes that see the shifted clock.
-
-Only programs that get the time from the C library see the shifted clock. Loading the library is no proof of that,
-because Go programs may load it and still call the kernel directly.
+Its `touched` counter is the number of processes that see the shifted clock, which are those that get the time from the
+C library. Loading libfaketime is no proof of that, because Go programs may load it and still call the kernel directly.
 """
 
 from __future__ import annotations
@@ -42,6 +40,11 @@ _LIBC_FILE_PREFIXES: Final = (
 _CHILD_PAGE_FAULTS_FIELD: Final = 8
 """The index, after the name, of `cminflt` in /proc/PID/stat. It is nonzero once any child has exited."""
 
+_START_TIMEOUT_SECONDS: Final = 0.5
+_POLL_INTERVAL_SECONDS: Final = 0.02
+_SCAN_INTERVAL_SECONDS: Final = 0.5
+_STOP_TIMEOUT_SECONDS: Final = 0.3
+
 
 def sees_fake_time(pid: int, library: str) -> bool:
     """Return whether a process has loaded libfaketime and is likely to be affected by it.
@@ -68,12 +71,6 @@ def _references_clock_symbol(path: str) -> bool:
             return data[:4] == b"\x7fELF" and any(data.find(name) >= 0 for name in _CLOCK_SYMBOLS)
     except (OSError, ValueError):  # The file is missing or empty.
         return False
-
-
-_START_TIMEOUT_SECONDS: Final = 0.5
-_POLL_INTERVAL_SECONDS: Final = 0.02
-_SCAN_INTERVAL_SECONDS: Final = 0.5
-_STOP_TIMEOUT_SECONDS: Final = 0.3
 
 
 class FaketimeStressor:

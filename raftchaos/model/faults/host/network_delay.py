@@ -1,4 +1,4 @@
-"""The `netem_parameters` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
+"""The `network_delay` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
 
 from __future__ import annotations
 
