@@ -40,6 +40,7 @@ _MAX_HICCUP_SECONDS: Final = 600
 """The longest outage that a probe may be configured to tolerate."""
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
 _LIST_ITEM_PATH: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
+"""The start of a problem's path that leads to a step, probe or hook. Such an item can be removed on its own."""
 
 ONE_SHOT_TYPES: Final = [name for name, fault in FAULTS.items() if fault.kind == "oneShot"]
 
@@ -153,6 +154,7 @@ class ExperimentBuilder:
         return value.replace("{{", "{{ '{' }}{")
 
     def _build_document(self, source: SourceNode, entries: list[TimelineEntry], number: int) -> dict[str, Any] | None:
+        """Return the valid document for entries with the same nodes, or None. `number` makes its name unique."""
         nodes = entries[0].placement.get("targetNodes")
         steps = _build_steps(entries)
         step_seconds = [step["durationSeconds"] + step.get("delayBeforeSeconds", 0) for step in steps["steps"]]
@@ -300,7 +302,7 @@ def hosts_parameter(names: list[str]) -> dict[str, Any]:
 
 
 def take_direction(source: SourceNode, default: str = "both") -> str:
-    """Consume a `take_direction` of `to`, `from` or `both`, and return its raftchaos equivalent."""
+    """Consume a `direction` of `to`, `from` or `both`, and return its raftchaos equivalent."""
     return _DIRECTIONS[source.choice("direction", _DIRECTIONS, default)]
 
 
@@ -313,7 +315,7 @@ def failure_tolerance(failure_count: float, interval_seconds: float) -> dict[str
 
 
 def ports_parameter(port_texts: list[str]) -> object:
-    """Return the value of a network fault's `ports_parameter` parameter. A range is given as `8000:8010`."""
+    """Return the value of a network fault's `ports` parameter. A range is given as `8000:8010`."""
     port_values = [int(port) if port.isdecimal() else port.replace(":", "-") for port in port_texts]
     return port_values[0] if len(port_values) == 1 else port_values
 

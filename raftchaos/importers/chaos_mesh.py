@@ -39,6 +39,21 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.stress_ng import translate_stressors
 from raftchaos.importers.units import parse_seconds, tidy_number
 
+_NETWORK_ACTIONS: Final = ("netem", "delay", "loss", "duplicate", "corrupt", "reorder", "partition", "bandwidth")
+_ALTERNATIVES: Final = {
+    "TimeChaos": "clock_offset, which starts a command with another clock",
+    "IoChaos": "disk_throttle or disk_io_load, which make a disk slow",
+    "IOChaos": "disk_throttle or disk_io_load, which make a disk slow",
+    "BlockChaos": "disk_throttle, which makes a disk slow",
+    "DiskChaos": "disk_fill",
+    "EnvoyGatewayChaos": "latency or http_error",
+    "IstioChaos": "latency or http_error",
+    "AWSChaos": "process_kill or partition on the machine itself",
+    "GCPChaos": "process_kill or partition on the machine itself",
+    "AzureChaos": "process_kill or partition on the machine itself",
+}
+"""The closest raftchaos faults for the kinds that have no equivalent."""
+
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
     """Translate a standalone chaos resource into an experiment with one step."""
@@ -297,8 +312,6 @@ def _translate_dns_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     return [("dns_failure", {"mode": "refused"})]
 
 
-_NETWORK_ACTIONS: Final = ("netem", "delay", "loss", "duplicate", "corrupt", "reorder", "partition", "bandwidth")
-
 POD_TRANSLATORS: Final[dict[str, Callable[[SourceNode, str], list[TranslatedFault]]]] = {
     "NetworkChaos": translate_network_chaos,
     "PodChaos": _translate_pod_chaos,
@@ -306,20 +319,8 @@ POD_TRANSLATORS: Final[dict[str, Callable[[SourceNode, str], list[TranslatedFaul
     "HTTPChaos": _translate_http_chaos,
     "DNSChaos": _translate_dns_chaos,
 }
+"""The translator for each kind of resource that targets pods. It takes the spec and the namespace."""
 
-_ALTERNATIVES: Final = {
-    "TimeChaos": "clock_offset, which starts a command with another clock",
-    "IoChaos": "disk_throttle or disk_io_load, which make a disk slow",
-    "IOChaos": "disk_throttle or disk_io_load, which make a disk slow",
-    "BlockChaos": "disk_throttle, which makes a disk slow",
-    "DiskChaos": "disk_fill",
-    "EnvoyGatewayChaos": "latency or http_error",
-    "IstioChaos": "latency or http_error",
-    "AWSChaos": "process_kill or partition on the machine itself",
-    "GCPChaos": "process_kill or partition on the machine itself",
-    "AzureChaos": "process_kill or partition on the machine itself",
-}
-"""The closest raftchaos faults for the kinds that have no equivalent."""
 
 CHAOS_KINDS: Final = (*POD_TRANSLATORS, "PhysicalMachineChaos", *_ALTERNATIVES, "JVMChaos", "KernelChaos")
 """The kinds of resource that inject faults."""
@@ -354,6 +355,7 @@ def translate_status_check(spec: SourceNode, name: str) -> dict[str, Any] | None
     else:
         expected_status = int(code) if code.isdecimal() else code
     probe = {"name": name, "type": "http", "parameters": parameters, "expect": {"status": expected_status}}
+    # The fallbacks for `intervalSeconds` and `failureThreshold` are the defaults of Chaos Mesh.
     interval = spec.seconds("intervalSeconds") or 10
     optional_fields = {
         "timeoutSeconds": spec.seconds("timeoutSeconds"),

@@ -15,6 +15,7 @@ from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
 
 Translator = Callable[[SourceNode], list[dict[str, Any]]]
+"""A function that consumes a source document and returns the raftchaos documents for it."""
 
 _CHAOS_MESH_TRANSLATORS: Final[dict[str, Translator]] = {
     "Workflow": chaos_mesh_workflow.translate,

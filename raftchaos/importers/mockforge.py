@@ -4,6 +4,8 @@ A step of an orchestration either names a scenario and gives its parameters, or 
 mock server. Such a configuration describes what the server does to requests, and becomes proxy faults.
 
 Orchestrations of mockforge.io use camelCase as Kubernetes resources and snake_case as files; both are accepted.
+
+`translate` is the entry point. A *placement* is the set of step fields that select the targets, such as `targetPods`.
 """
 
 from __future__ import annotations
@@ -26,6 +28,36 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_number, tidy_number
 
 _DISABLED_REMARK: Final = "switched off, there and here"
+_VARIABLE_PATTERN: Final = re.compile(r"\{\{\s*([\w.]+)\s*\}\}")
+_MAX_ITERATIONS: Final = 1000
+_PLACEHOLDER_HOST: Final = "set-the-hosts.invalid"
+"""A host that does not exist. It stands in for missing hosts, so that a fault cannot hit every connection."""
+_POD_ONLY_FAULTS: Final = ("pod_kill", "scale")
+_FAULTS_WITH_HOSTS: Final = ("partition", "network_delay", "packet_loss")
+BUILTIN_SCENARIO_CONFIGS: Final[dict[str, dict[str, Any]]] = {
+    "networkdegradation": {
+        "latency": {"fixed_delay_ms": 500, "jitter_percent": 20, "probability": 0.8},
+        "traffic_shaping": {"packet_loss_percent": 5, "bandwidth_limit_bps": 100_000},
+    },
+    "serviceinstability": {
+        "fault_injection": {"http_error_probability": 0.2, "timeout_errors": True, "timeout_probability": 0.1}
+    },
+    "cascadingfailure": {
+        "latency": {"random_delay_range_ms": [1000, 5000], "probability": 0.7},
+        "fault_injection": {
+            "http_errors": [500, 503],
+            "http_error_probability": 0.3,
+            "connection_errors": True,
+            "connection_error_probability": 0.1,
+            "timeout_errors": True,
+            "timeout_probability": 0.2,
+        },
+        "rate_limit": {"requests_per_second": 10, "burst_size": 2, "per_ip": True},
+    },
+    "peaktraffic": {"rate_limit": {"requests_per_second": 50, "burst_size": 10, "per_endpoint": True}},
+    "slowbackend": {"latency": {"fixed_delay_ms": 2000, "jitter_percent": 10}},
+}
+"""The configurations of mockforge.io's built-in scenarios, keyed by the lowercase letters of their names."""
 
 
 def translate_server_config(config: SourceNode) -> list[TranslatedFault]:
@@ -124,36 +156,6 @@ _SECTION_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFaul
     "rate_limit": _translate_rate_limit_section,
     "traffic_shaping": _translate_traffic_shaping_section,
 }
-
-BUILTIN_SCENARIO_CONFIGS: Final[dict[str, dict[str, Any]]] = {
-    "networkdegradation": {
-        "latency": {"fixed_delay_ms": 500, "jitter_percent": 20, "probability": 0.8},
-        "traffic_shaping": {"packet_loss_percent": 5, "bandwidth_limit_bps": 100_000},
-    },
-    "serviceinstability": {
-        "fault_injection": {"http_error_probability": 0.2, "timeout_errors": True, "timeout_probability": 0.1}
-    },
-    "cascadingfailure": {
-        "latency": {"random_delay_range_ms": [1000, 5000], "probability": 0.7},
-        "fault_injection": {
-            "http_errors": [500, 503],
-            "http_error_probability": 0.3,
-            "connection_errors": True,
-            "connection_error_probability": 0.1,
-            "timeout_errors": True,
-            "timeout_probability": 0.2,
-        },
-        "rate_limit": {"requests_per_second": 10, "burst_size": 2, "per_ip": True},
-    },
-    "peaktraffic": {"rate_limit": {"requests_per_second": 50, "burst_size": 10, "per_endpoint": True}},
-    "slowbackend": {"latency": {"fixed_delay_ms": 2000, "jitter_percent": 10}},
-}
-"""The configurations of mockforge.io's built-in scenarios, keyed by the lowercase letters of their names."""
-
-
-_VARIABLE_PATTERN: Final = re.compile(r"\{\{\s*([\w.]+)\s*\}\}")
-_MAX_ITERATIONS: Final = 1000
-_PLACEHOLDER_HOST: Final = "set-the-hosts.invalid"
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
@@ -407,6 +409,3 @@ _SCENARIO_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFau
     "podscale": lambda source: [("scale", {"replicas": source.number("replicas") or 0})],
 }
 """The translator of each scenario, keyed by the lowercase letters of its name."""
-
-_POD_ONLY_FAULTS: Final = ("pod_kill", "scale")
-_FAULTS_WITH_HOSTS: Final = ("partition", "network_delay", "packet_loss")

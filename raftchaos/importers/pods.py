@@ -203,7 +203,7 @@ def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str
 
 
 def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, Any]]:
-    """Return the `hosts_parameter` and `ports` parameters of a network fault, with one mapping per port.
+    """Return the `hosts` and `ports` parameters of a network fault, with one mapping per port.
 
     The hosts are the external targets, and the guessed service names of the target pods.
     """

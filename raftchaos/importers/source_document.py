@@ -2,7 +2,7 @@
 
 A translator reads a document through `SourceNode`, which removes each field as it is read. Every field that remains at
 the end is reported as lost, with its line number, so even a field that raftchaos does not know is never dropped
-silently. See DESIGN.md.
+silently. Such a report is a *remark*. See DESIGN.md.
 """
 
 from __future__ import annotations

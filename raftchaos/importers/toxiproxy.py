@@ -1,4 +1,7 @@
-"""The translator for toxiproxy's configuration file, and for its state as `GET /proxies` returns it."""
+"""The translator for toxiproxy's configuration file, and for its state as `GET /proxies` returns it.
+
+A *toxic* is toxiproxy's term for a fault on a proxy.
+"""
 
 from __future__ import annotations
 

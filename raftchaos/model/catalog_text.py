@@ -30,6 +30,7 @@ REPETITION_PARAMETERS: Final[tuple[tuple[str, str, Any], ...]] = (
     ("pulse", "Activates and deactivates any continuous fault repeatedly, within one run and one undo record.", Pulse),
     ("every", "Repeats any one-shot fault while its step lasts.", Every),
 )
+"""The name, summary and model of each parameter that repeats a fault."""
 
 
 _SKIPPED_PROTOCOLS: Final = {
@@ -74,6 +75,7 @@ listen are counted separately, as `unread_subscribed`.
 """
 
 _DEFAULT_CLAUSE: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
+"""The part of a field's description that gives its default, such as "; default 0.5"."""
 
 
 def fault_type_to_dict(fault: FaultType) -> dict[str, Any]:

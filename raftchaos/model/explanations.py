@@ -1,4 +1,7 @@
-"""Explain the reasons and verdicts of tasks in plain words.
+"""Plain-language explanations of finished tasks, built from their API views.
+
+The sentence for each single reason comes from `raftchaos.model.reasons.sentences`. This module adds the headings, joins
+the sentences into one line, and spells out the keywords with which runs end, such as `nodeFailed`.
 
 `typical_causes` adds a hint about what usually makes a service fail under a given kind of fault.
 """
@@ -42,6 +45,11 @@ CATEGORY_HEADINGS: Final = {
     ReasonCategory.HOOK: "hook",
 }
 """The words that introduce the reasons of a task."""
+_CAUSES_BY_SYMPTOM: Final = {
+    "slow": "a missing or long client timeout; sequential calls whose delays add up",
+    "down": "an unhandled error; a missing client timeout; long waits between retries",
+    "wrong": "an unhandled error; a response that is used without validation",
+}
 
 
 def explain_run_reason(run_reason: str) -> str:
@@ -77,13 +85,6 @@ def explain_verdict(task: TaskRow) -> str:
         seconds = f"{service.recovered_ms / 1000:.1f}".removesuffix(".0")
         clauses.append(f"it recovered {seconds} s after the last fault")
     return "; ".join(filter(None, clauses))
-
-
-_CAUSES_BY_SYMPTOM: Final = {
-    "slow": "a missing or long client timeout; sequential calls whose delays add up",
-    "down": "an unhandled error; a missing client timeout; long waits between retries",
-    "wrong": "an unhandled error; a response that is used without validation",
-}
 
 
 def typical_causes(task: TaskView) -> str:

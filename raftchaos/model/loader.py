@@ -25,7 +25,7 @@ from raftchaos.model.schema.errors import (
 from raftchaos.model.schema.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
 from raftchaos.model.schema.yaml_loader import read_yaml
 from raftchaos.model.spec.documents import ChaosOrchestration
-from raftchaos.model.spec.schedule import ScheduleSpec as ScheduleDocument
+from raftchaos.model.spec.schedule import ScheduleSpec
 from raftchaos.model.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.model.state.schedules import Schedule
@@ -163,7 +163,7 @@ def parse_submission(document: object, source: str, scenarios: Sequence[object] 
 class ScheduleRequest(NamedTuple):
     """The `schedule` and `concurrencyPolicy` of a submitted document."""
 
-    schedule: ScheduleDocument
+    schedule: ScheduleSpec
     policy: ConcurrencyPolicy
 
     def to_schedule(self, orchestration: ResolvedOrchestration) -> Schedule:
@@ -221,7 +221,7 @@ def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | No
     if isinstance(text, str):
         return text.removeprefix("\ufeff")
     try:
-        # The codec "utf-8-sig" could not be imported in the sandbox.
+        # The codec "utf-8-sig" would strip the byte order mark too, but a sandboxed process cannot import it.
         return text.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1

@@ -22,9 +22,7 @@ from raftchaos.records.record import from_plain, to_plain
 
 
 def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
-    """Return a fault as the API shows it. The parameters of an exploration are omitted, since they are shown
-    separately.
-    """
+    """Return a fault as the API shows it. An exploration's parameters are omitted, as they are shown separately."""
     return FaultView(type_, {} if type_ == EXPLORE else _redact_fault_parameters(type_, parameters), one_shot)
 
 

@@ -174,7 +174,7 @@ def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
-    http = over_http(fault, in_turns=candidate.everybody)
+    http = over_http(fault, is_global=candidate.everybody)
     grpc = over_grpc(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
     if grpc is None:
         return [http]

@@ -6,7 +6,7 @@ requests that take part, the *participants*, and adds a header that tells the ot
 *global fault* cannot be limited to single requests, and affects all of them while it is active. If the services
 propagate no header at all, the exploration is *sequential*: it applies one fault set after another to all requests.
 
-The search algorithm itself is in `raftchaos.core.exploring`.
+The search algorithm itself is in `raftchaos.core.explore`.
 
 - `spec` declares the `explore` section of a document.
 - `validation` checks that section, and translates it into steps and a steady state.

@@ -1,7 +1,8 @@
-"""The faults that inject a candidate of a search for weak spots, one for each protocol.
+"""Translation of an exploration's candidate faults into their equivalents for HTTP/1.1 and for gRPC.
 
-A candidate names one fault type, but its proxy may carry both HTTP/1.1 and gRPC. A fault that does nothing in one of
-the protocols would make the service look resilient there, so it is translated into its closest equivalent.
+A *candidate* is one kind of fault at one proxy. It names one fault type, but its proxy may carry both protocols. A
+fault that does nothing in one of them would make the service look resilient there, so it is replaced by its closest
+equivalent.
 """
 
 from __future__ import annotations
@@ -44,9 +45,11 @@ _GRPC_STATUSES: Final[dict[int, StatusName]] = {
     503: "UNAVAILABLE",
     504: "DEADLINE_EXCEEDED",
 }
+"""The gRPC status that corresponds to each HTTP error status."""
 _FIRST_ERROR_STATUS: Final = 400
 _MEDIAN_PERCENT: Final = 50
 _STALL_MS: Final = 1000 * limits.MAX_TRIAL_HANG_SECONDS
+"""The delay that imitates a response which never arrives."""
 
 
 class CandidateFault(NamedTuple):
@@ -61,15 +64,15 @@ def decode_candidate(candidate: Candidate) -> CandidateFault:
     return CandidateFault(candidate.type, convert(candidate.parameters, proxy_fault_type(candidate.type).parameters))
 
 
-def over_http(fault: CandidateFault, *, in_turns: bool) -> CandidateFault:
+def over_http(fault: CandidateFault, *, is_global: bool) -> CandidateFault:
     """Return the equivalent fault for HTTP/1.1.
 
     Args:
         fault: The fault that the candidate names.
-        in_turns: Whether all requests get the fault for a while, rather than single requests that draw it.
+        is_global: Whether the fault affects all requests while it is active, rather than selected single requests.
     """
     match fault.parameters:
-        case ResetPeerParameters() as reset if not in_turns:  # a timer would hit another request, or none
+        case ResetPeerParameters() as reset if not is_global:  # A timer would hit another request, or none.
             return CandidateFault(fault.type, replace(reset, since="firstByte"))
         case GrpcParameters(action="status") as grpc:
             status_code = HTTP_STATUSES[grpc_status_number(grpc.status or "UNAVAILABLE")]

@@ -2,6 +2,11 @@
 
 A *candidate* is one kind of fault at one proxy. A *fault set* is a sorted tuple of indexes into
 `Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the service.
+
+The *entry* is the proxy in front of the service. It selects the requests that take part, the *participants*, and gives
+each a *trial token*: a header value that tells the other proxies which faults to apply. A *global fault* cannot be
+limited to single requests. A *paired test* confirms a weak spot by comparing a fault set with each of its subsets.
+
 `raftchaos/core/explore/DESIGN.md` explains the algorithm.
 """
 
@@ -34,7 +39,11 @@ HEADER_MISSING_MESSAGES: Final = (
     "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
     "into its own requests",
 )
-"""The message and the advice for the case `Findings.header_reaches_no_proxy`."""
+"""The message and the advice to show if `Findings.header_reaches_no_proxy` is true."""
+_PILE_UP_FACTOR: Final = 3
+"""The growth in concurrent requests from which a fault is reported as a risk to connection and thread pools."""
+_PILE_UP_WAIT_MS: Final = 300
+"""The additional latency from which a fault is reported as such a risk."""
 
 FaultIndex = Annotated[int, Meta(ge=0, lt=limits.MAX_EXPLORE_FAULTS)]
 """An index into `Exploration.candidates`."""
@@ -121,7 +130,7 @@ class WeakSpot(Record, frozen=True, omit_defaults=True):
 
 
 class FaultSetState(StrEnum):
-    """The state of knowledge about a fault set. `MAX_TOLERATED_FAILURE_SHARE` means that the service tolerates it."""
+    """The state of knowledge about a fault set. `held` means that the service tolerates it."""
 
     OPEN = "open"
     SUSPECTED = "suspected"
@@ -179,10 +188,6 @@ class ProxyReach(Record, frozen=True):
     """The number of requests that carried a trial token."""
     calls: Count = 0
     """The number of requests that were gRPC calls."""
-
-
-_PILE_UP_FACTOR: Final = 3
-_PILE_UP_WAIT_MS: Final = 300
 
 
 class LoadAmplification(Record, frozen=True):

@@ -1,7 +1,8 @@
 """The steps of a sequential exploration (`identity: none`), and a warning about its cost.
 
-If the services propagate no header, faults cannot be limited to single requests. Each fault set then becomes an
-ordinary step that affects all requests.
+An exploration searches for *fault sets*, combinations of faults at different proxies, that break a service. If the
+services propagate no header, faults cannot be limited to single requests. Each fault set then becomes an ordinary step
+that affects all requests.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Validation of `spec.explore`, and its translation into steps and a steady state.
 
-An exploration normally becomes a single step with the fault `explore`. Its participants are expected to fail, so the
-steady state is adjusted to watch only the other requests meanwhile. With `identity: none`, each fault set becomes a
-step of its own instead.
+An exploration normally becomes a single step with the fault `explore`. The *entry*, the proxy in front of the service,
+then selects the requests that get faults. These *participants* are expected to fail, so the steady state is adjusted to
+watch only the other requests meanwhile. With `identity: none`, each fault set becomes a step of its own instead.
 """
 
 from __future__ import annotations

@@ -142,7 +142,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     protocol: Literal["tcp", "http"] | None = None
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float
-    """The longest time that a revert takes. With the delays that `limits` allows, it fits in `limits.REVERT`."""
+    """The longest time that a revert takes. Plus `limits.REVERT_SLACK`, it must fit in `limits.REVERT_BUDGET`."""
     activity_phrase: str = "under the fault"
     """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
     example: Mapping[str, Any] = field(default_factory=dict)

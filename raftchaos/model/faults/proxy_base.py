@@ -140,6 +140,7 @@ class ProxyParameters(FaultParameters):
         "Affect only a sample of the clients, the same on every node: {percent, by}; the others are counted as "
         "the control group.",
     ] = None
+    # The toxiproxy API sets this, so that its toxics apply in the order of their creation.
     order: Annotated[int, INTERNAL] = 0
 
     @property

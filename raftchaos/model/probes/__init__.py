@@ -9,8 +9,8 @@ Each module is named after one probe type and defines three things:
 Most probes are *polled*: a node repeats the check and records each result. The exception is `traffic`, which evaluates
 the requests that pass through the proxies anyway.
 
-`base` holds the value types and base classes that the probe types share. `failures` describes the ways in which a check
-can fail, `failure_text` turns those into sentences, and `counts` holds the counters of a probe's results.
+`base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
+`raftchaos.model.state.probe_failures`.
 
 This package only describes probes. `raftchaos.probes` runs them.
 """

@@ -14,6 +14,7 @@ A *reason* is an immutable record with a stable `code` and the facts that suppor
 | `search` | the result of a search for weak spots |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the only place where reasons become English |
+| `probe_failure_text` | the sentences for the probe failures that reasons contain |
 
 To add a reason, define its class, add it to the union at the end of its module, and add a `case` to `sentences`. mypy
 reports a missing case, and `tests/unit/model/test_reason_sentences.py` a missing example.

@@ -1,4 +1,8 @@
-"""Reasons that state what was measured for an assertion, or why nothing could be measured."""
+"""Reasons that state what was measured for an assertion, or why nothing could be measured.
+
+They are grouped by the field with which a document makes the assertion. An *answer* is the result of one check by a
+probe. A *ledger* is the write audit of a load, which checks that confirmed writes can still be read after the faults.
+"""
 
 from __future__ import annotations
 

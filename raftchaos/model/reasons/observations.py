@@ -1,4 +1,7 @@
-"""Reasons that state what one probe, proxy or load showed during a period of time."""
+"""Reasons that state what one probe, proxy or load showed during a period of time.
+
+An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sentences that describe probe failures to users. No other module words them, and none parses them."""
+"""The sentences that describe probe failures to users. No other module formats or parses them."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Final, assert_never
 from raftchaos.model.state import probe_failures
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, truncate_text
 
-_SIMPLIFY: Final = "expected a simpler expression or a shorter response"
-_PAGINATED: Final = "its response is paginated; put {record} in it to read each record separately"
+_SIMPLIFY_ADVICE: Final = "expected a simpler expression or a shorter response"
+_PAGINATION_ADVICE: Final = "its response is paginated; put {record} in it to read each record separately"
 _PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
     "secret": "still reading a secret",
     "certificates": "still reading its certificates",
@@ -122,9 +122,9 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.ProbeCrashed():
             return f"the probe could not run: {failure.error}"
         case probe_failures.EvaluationTimeout():
-            return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY}"
+            return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY_ADVICE}"
         case probe_failures.PatternTooExpensive():
-            return f"{failure.error}, {_SIMPLIFY}"
+            return f"{failure.error}, {_SIMPLIFY_ADVICE}"
         case probe_failures.BodyPartlySearched():
             return f"{_describe(failure.mismatch)}, but only the first {failure.limit_bytes:,} bytes were read"
         case probe_failures.JsonBodyTooLarge():
@@ -179,9 +179,9 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.RecordsStillAppearing():
             return "records were still appearing when time ran out"
         case probe_failures.NewestRecordsMissing():
-            return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATED}"
+            return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATION_ADVICE}"
         case probe_failures.RecordsDisappearing():
-            return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATED}"
+            return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATION_ADVICE}"
         case probe_failures.NoRecordsListed():
             return f"ledger.read shows none of {failure.confirmed}; its response must contain the names of the records"
         case probe_failures.TooManyWrites():

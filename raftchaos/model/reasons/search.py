@@ -1,6 +1,7 @@
 """Reasons that state the result of a search for weak spots.
 
-A *set* is a combination of faults that the search tries together. Fields hold it as the names of those faults.
+A *set* is a combination of faults that the search tries together. Fields hold it as the names of those faults. A
+set *holds* if the service tolerates it. The *entry* is the proxy in front of the service.
 """
 
 from __future__ import annotations

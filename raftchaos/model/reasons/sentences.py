@@ -1,4 +1,4 @@
-"""Turn reasons into English. This module decides nothing, and no other module words a reason.
+"""The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
 Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The state
 machine calls them for its events, so they must not raise for any value that the types allow.
@@ -24,7 +24,7 @@ _SHORTEST_MENTIONED_MS: Final = 1000
 """Shorter outages are left out of summaries."""
 _CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
 
-_ABSENCES: Final[dict[str, str]] = {
+_NODE_ABSENCE_TEMPLATES: Final[dict[str, str]] = {
     InterruptReason.RESTART: "the peer on {} was restarted",
     InterruptReason.NODE_FAILED: "the cluster lost {}",
     InterruptReason.LEASE: "{} lost contact with the cluster",
@@ -242,7 +242,7 @@ def _proxy_fault(fault: str, proxies: NameSample) -> str:
 def _confounder(reason: steady_state.Confounder) -> str:
     match reason:
         case steady_state.NodeAbsent(node, run_reason, after_ms):
-            return _ABSENCES.get(run_reason, "{} was absent").format(node) + _after_fault_began(after_ms)
+            return _NODE_ABSENCE_TEMPLATES.get(run_reason, "{} was absent").format(node) + _after_fault_began(after_ms)
         case steady_state.NodeUnhealthy(node, problem, after_ms):
             return f"{node} was not healthy ({problem}){_after_fault_began(after_ms)}"
         case steady_state.KubeletProbesHit(not_ready_ms, restarts):

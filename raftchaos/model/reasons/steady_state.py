@@ -1,4 +1,8 @@
-"""Reasons that state how a service behaved under faults and after them."""
+"""Reasons that state how a service behaved under faults and after them.
+
+An *exposure* describes the faults that were active. A *breach* is a violation of a probe's objective. A *confounder* is
+an event other than the intended faults that could explain a breach.
+"""
 
 from __future__ import annotations
 

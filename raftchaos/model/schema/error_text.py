@@ -1,4 +1,4 @@
-"""The words for validation problems: "found ..., expected ..."."""
+"""The messages for validation problems, which have the form "found X, expected Y"."""
 
 from __future__ import annotations
 

@@ -250,7 +250,7 @@ def _normalize_word(word: str) -> str:
 
 def _format_number(value: float) -> str:
     if isinstance(value, int) and value.bit_length() > 126:
-        return f"a number of more than {37} digits"
+        return "a number of more than 37 digits"  # 2**126 has 38 digits.
     return repr(value)
 
 

@@ -17,6 +17,7 @@ from msgspec import Struct, structs
 from raftchaos import limits
 
 HIDDEN: Final = "(hidden)"
+"""The text that replaces a secret."""
 _URL_USERINFO: Final = r"(?<=://)[^/?#\s]*@"
 _URL_QUERY: Final = r"(?<=\?).+"
 
@@ -36,9 +37,11 @@ def _redact_url(url: str) -> str:
 
 
 SECRET: Final = Secret(lambda _: HIDDEN)
+"""The annotation of a value that is hidden completely."""
 SECRET_OR_NAME: Final = Secret(lambda value: value if isinstance(value, Mapping) else HIDDEN)
 """The annotation of a value that is either a secret, or a mapping that merely names one and stays visible."""
 SECRET_URL: Final = Secret(_redact_url)
+"""The annotation of a URL, whose credentials and query are hidden."""
 SECRET_ARGUMENTS: Final = Secret(lambda words: [*words[:1], *[HIDDEN] * len(words[1:])])
 """The annotation of a command line, of which only the program's name stays visible."""
 

@@ -1,4 +1,4 @@
-"""Constrained types for the values that occur in many sections of a document, such as names and durations."""
+"""Constrained types for the values that occur in many sections of a document: names, durations, HTTP matchers."""
 
 from __future__ import annotations
 
@@ -15,6 +15,11 @@ from raftchaos.model.schema.secrets import SECRET
 from raftchaos.records.record import is_plain, pack
 
 _MAX_DESCRIPTION_CHARS: Final = 4 * 1024
+_MAX_BODY_CHARS: Final = 4 * 1024
+_MAX_HOST_NAME_CHARS: Final = 200  # Host names become part of file names.
+_HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
+_HOST_GLOB = re.compile(r"[\w.*-]+")
+_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
 
 
 def fits_variable_limit(value: object) -> bool:
@@ -67,15 +72,6 @@ StepName = Annotated[
 
 Label = Annotated[str, Constraint(names.is_label, names.LABEL_RULE)]
 """The key or the value of a node's label."""
-
-_MAX_BODY_CHARS: Final = 4 * 1024
-
-
-_MAX_HOST_NAME_CHARS: Final = 200  # Host names become part of file names.
-_HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
-_HOST_GLOB = re.compile(r"[\w.*-]+")
-
-_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
 
 
 def _is_network(text: str) -> bool:

@@ -2,10 +2,10 @@
 
 A validator returns a `Violation`, or None if the value is valid. Each class has a stable code and the facts that a
 program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text`
-the words.
+formats the message.
 
-A rule that only one field has, such as "delayMs above 0 beside reorderPercent", is described where it is checked, as
-the violation's `requirement`: a noun phrase that completes "expected ...". No code reads a requirement.
+A rule that is specific to one model, such as "either bytes or percent", is described where it is checked, as the
+violation's `requirement`: a noun phrase that completes "expected ...". Requirements are only displayed, never parsed.
 """
 
 from __future__ import annotations

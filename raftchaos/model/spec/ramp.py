@@ -19,7 +19,7 @@ from raftchaos.model.state.resolved import ResolvedFault
 from raftchaos.model.validation.faults import ScenarioTable, ValidationContext, resolve_step_faults
 
 _STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
-_MAX_STAGES: Final = 24  # A search runs at most ten of them.
+_MAX_STAGES: Final = 24  # Bisecting this many stages runs at most ten of them.
 
 _Strength = Annotated[float, Meta(gt=0)]
 
@@ -48,6 +48,7 @@ class StrengthSearch(SpecModel):
         """Return the strengths as a geometric sequence, weakest first, rounded to three significant digits."""
         last_index = self.stage_count - 1
         exact = [self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)]
+        # Whole-number bounds give whole-number strengths, unless the range is too small for that many of them.
         use_integers = (
             self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
         )
@@ -85,7 +86,7 @@ def expand_step(
     """Return a variant of a raw step for each of its strengths, or report the first problem and return None."""
     series = _parse_search_or_ramp(step)
     parameters = step.get("parameters", {})
-    # `resolve_step_faults` rejects parameters that are no mapping.
+    # `resolve_step_faults` rejects parameters that are not a mapping.
     if series is None or not isinstance(parameters, Mapping):
         faults = resolve_step_faults(context, step, scenarios)
         return None if faults is None else [StepVariant(faults, None)]
@@ -110,9 +111,7 @@ def expand_step(
 
 
 def _parse_search_or_ramp(step: Mapping[str, Any]) -> StrengthSearch | None:
-    """Return the `search` or `ramp` of a raw step. Return None if it has none, or one that structural validation
-    rejects.
-    """
+    """Return the `search` or `ramp` of a raw step, or None if it has no valid one."""
     for name, model_class in (("search", StrengthSearch), ("ramp", Ramp)):
         if step.get(name) is not None:
             return parse_model(model_class, step[name], ignore_problem)

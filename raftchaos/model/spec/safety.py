@@ -1,4 +1,7 @@
-"""The `safety` section of an experiment: limits on its blast radius and duration, and safety nets."""
+"""The `safety` section of an experiment: limits on its blast radius and duration, and safety nets.
+
+A *safety net* is a built-in protection that an experiment can *disarm*, that is, switch off.
+"""
 
 from __future__ import annotations
 

@@ -101,9 +101,7 @@ class PodSelection(SpecModel):
         return super().validate()
 
     def to_rule(self, namespace: str) -> PodRule:
-        """Return the selection in its resolved form. The document's `namespace` applies unless the selection has its
-        own.
-        """
+        """Return the selection in its resolved form. `namespace` is the document's, which serves as the default."""
         effective_namespace = self.namespace or namespace
         return PodRule(
             effective_namespace,

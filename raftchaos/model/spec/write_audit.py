@@ -1,4 +1,7 @@
-"""The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults."""
+"""The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults.
+
+Each request of the load writes a numbered *record*. After the faults, the records are read back.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ RECORD_PLACEHOLDER: Final = "{record}"
 """The placeholder in a load's requests that is replaced by the name of a record."""
 
 Defect = Literal["lost", "doubled", "outOfOrder"]
+"""A way in which the store can mishandle a confirmed write."""
 
 _PATH_PATTERNS: Final = {
     "redis": r"(/\d{0,4})?",

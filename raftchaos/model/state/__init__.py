@@ -9,6 +9,7 @@ of the storage format. Fields that end in `_ms` and denote a point in time are m
 - `tasks` and `runs` record the progress of an experiment.
 - `statuses` has the statuses, verdicts and exit codes of tasks.
 - `evaluation` records what the probes have shown about the service.
+- `probe_failures` defines the ways in which a check can fail, and `probe_counts` the counters of a probe's results.
 - `nodes` defines the entries of the cluster's registry.
 - `schedules` defines the experiments that start automatically, and the freezes that block all experiments.
 - `events` defines what peers report about changes of the state.

@@ -21,9 +21,7 @@ class NodeIncident(Record, frozen=True, array_like=True):
     """A period in which a node was unhealthy, or the instant at which its peer restarted."""
 
     what: str
-    """The reason given to the runs that the incident ended (see `raftchaos.core.fsm.run_reasons`), or for the
-    degradation.
-    """
+    """The reason why the node was degraded, or why its runs were ended (see `raftchaos.core.fsm.run_reasons`)."""
     since_ms: Count
     """The time at which the cluster learned of the incident."""
     until_ms: Count = 0
@@ -53,7 +51,7 @@ class Node(Record, frozen=True):
     """The proxies that clients have used recently."""
     version: str = ""
     failed_index: Count = 0
-    """The log index of the node's last `NodeFailed`. A ping must show it as applied before the node is active again."""
+    """The log index of the node's last `NodeFailed` command. The node must apply it before it can be active again."""
     reasons: tuple[str, ...] = ()
     """The reasons why the node is degraded or failed."""
     notifiers: tuple[str, ...] = ()

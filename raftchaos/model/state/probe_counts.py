@@ -1,6 +1,6 @@
-"""The counts of a probe under faults.
+"""The counters that summarize a probe's results while faults were active.
 
-They are separate from `raftchaos.model.state.evaluation`, so that clients need not import all reasons.
+They are separate from `raftchaos.model.state.evaluation`, so that clients need not import `raftchaos.model.reasons`.
 """
 
 from __future__ import annotations

@@ -10,8 +10,11 @@ Failures come from a sandboxed process that reads untrusted responses, and they 
 reports. Their size is therefore bounded (see `FailureText`). They never hold the URL, headers or body of a request,
 which may contain secrets.
 
-To add a kind, define its struct here, add it to `ProbeFailure`, and give it a sentence in `probe_failure_messages`;
-mypy insists on the sentence. Codes and field names are part of the API and of the stored formats.
+A *ledger* is the write audit of a load: it writes numbered records to a *store*, and reads them back after the faults.
+
+To add a kind, define its struct here, add it to `ProbeFailure`, and give it a sentence in
+`raftchaos.model.reasons.probe_failure_text`; mypy insists on the sentence. Codes and field names are part of the API
+and of the stored formats.
 """
 
 from __future__ import annotations

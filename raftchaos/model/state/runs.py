@@ -1,6 +1,7 @@
 """The replicated state of a run, which is one step of a task on one node.
 
-`raftchaos.core.apply.transitions` defines the life cycle of a run.
+The leader *plans* a run, and *grants* it to a node when the blast radius allows. The run is *active* while its faults
+are injected. `raftchaos.core.apply.transitions` lists the allowed changes of its status.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class RunStatus(StrEnum):
     ACTIVE = "active"
     REVERTING = "reverting"
     SUCCEEDED = "succeeded"
-    DONE = "done"
+    DONE = "done"  # The equivalent of SUCCEEDED for a step with only one-shot faults.
     FAILED = "failed"
     INTERRUPTED = "interrupted"
     REVERT_FAILED = "revertFailed"

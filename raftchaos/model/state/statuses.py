@@ -99,9 +99,9 @@ class InterruptReason(StrEnum):
     DEADLINE = "deadline"
     STEP_FAILED = "stepFailed"
     STEADY_STATE = "steadyState"
-    NOT_WELL = "notWell"
-    UNKNOWN = "unknown"
-    BROKE = "broke"
+    NOT_WELL = "notWell"  # The service was unhealthy before the first fault.
+    UNKNOWN = "unknown"  # The health of the service could not be determined.
+    BROKE = "broke"  # The service did not survive a stage of a bisection.
 
 
 NODE_DRAINED = "nodeDrained"

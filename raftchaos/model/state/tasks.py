@@ -66,7 +66,7 @@ class Task(Record, frozen=True):
     called: tuple[HookCall, ...] = ()
     """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
-    """The services that the task's runs were granted, limited to the first few by name.
+    """The services that the task's granted runs have targeted. Only the first few by name are kept.
 
     Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
     """

@@ -285,9 +285,8 @@ def _resolve_experiment(
         resolved = with_exploration
     _check_pulses(document, document.model, valid_variants, problems)
     check_pod_targets(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
-    if (
-        is_top_level and not resolved.is_sequential_exploration
-    ):  # For an exploration, reaching the deadline is a normal end.
+    # For an exploration, reaching the deadline is a normal end.
+    if is_top_level and not resolved.is_sequential_exploration:
         _check_deadline(document, resolved, problems)
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)

@@ -1,7 +1,7 @@
 """Validation and resolution of probes, hooks and assertions.
 
 Each probe type has models for `parameters` and `expect`, which validate them and supply the defaults. Further checks
-reject settings with which a probe could never reach a result.
+reject settings with which a probe could never reach a result. A hook is validated and stored like a probe.
 
 Assertions are checked against the experiment's probes and steps, to reject those that could never be decided.
 """
@@ -31,11 +31,12 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
 _HOOK_RETRY_SECONDS: Final = 5.0
+_TRAFFIC_MARGIN_SECONDS: Final = 5  # Real requests arrive unevenly.
+_BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
+_PASSIVE_PROBE_TYPES: Final = ("traffic", "health")
+"""The probe types that evaluate existing measurements instead of checking the service themselves."""
 ProbeArguments = Mapping[str, Mapping[str, Any]]
 """The `parameters` and `expect` of a probe, including all defaults."""
-
-
-_TRAFFIC_MARGIN_SECONDS: Final = 5  # Real requests arrive unevenly.
 
 
 def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) -> ProbeArguments | None:
@@ -163,10 +164,6 @@ def check_thresholds(
             actual,
             FieldConflict("a lower successThreshold, or a shorter interval"),
         )
-
-
-_PASSIVE_PROBE_TYPES: Final = ("traffic", "health")
-_BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
 
 
 def check_assertion(

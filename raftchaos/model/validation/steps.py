@@ -5,6 +5,9 @@ A `when` condition is attached to every resolved step that it governs, and is ev
 A step with the field `orchestration` is replaced by all steps of that other, *nested* experiment.
 
 A step targets the Kubernetes pods that it selects itself, or otherwise those that its spec selects.
+
+A *raw* step or spec is the document's plain data. A *variant* of a step is its faults at one strength of a `ramp` or
+`search`; any other step has a single variant.
 """
 
 from __future__ import annotations
@@ -28,6 +31,13 @@ from raftchaos.model.spec.variables import MAX_EXPRESSION_CHARS_SHOWN
 from raftchaos.model.state.evaluation import StoredProbeSummary
 from raftchaos.model.state.resolved import Condition, PodRule, ResolvedOrchestration, ResolvedStep
 from raftchaos.model.validation.faults import ValidationContext
+
+_NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
+"""The fields that a step may have if it refers to another experiment."""
+_NESTED_SPEC_FIELDS: Final = frozenset({"description", "variables", "steps"})
+"""The fields that the spec of a nested experiment may have."""
+_MODES_FOR_PODS: Final = ("parallel", "sequential")
+"""The coordination modes in which steps can target pods."""
 
 
 def iter_step_branches(
@@ -72,12 +82,6 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
             actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
             path = (*context.path, *step_path, "when")
             context.problems.add(context.origin, path, actual, error.violation, word=error.word)
-
-
-_NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
-"""The fields that a step may have if it refers to another experiment."""
-_NESTED_SPEC_FIELDS: Final = frozenset({"description", "variables", "steps"})
-"""The fields that the spec of a nested experiment may have."""
 
 
 class NestedExperiment(NamedTuple):
@@ -151,9 +155,6 @@ def check_step_count(context: ValidationContext, count: int) -> None:
         context.problems.add(
             context.origin, (*context.path, "steps"), actual, SizeLimitExceeded(f"at most {limits.MAX_STEPS}")
         )
-
-
-_MODES_FOR_PODS: Final = ("parallel", "sequential")
 
 
 def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Mapping[str, Any]:

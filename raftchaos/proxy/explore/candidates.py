@@ -74,7 +74,7 @@ def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffec
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = over_http(fault, in_turns=candidate.everybody)
+    http = over_http(fault, is_global=candidate.everybody)
     grpc = over_grpc(fault)
     return RequestFaults(_build(http, seed), grpc and _build(grpc, seed), effect)
 
@@ -86,7 +86,7 @@ def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = over_http(fault, in_turns=candidate.everybody)
+    http = over_http(fault, is_global=candidate.everybody)
     grpc = None if candidate.type in BYTE_STREAM_TYPES else over_grpc(fault)
     faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
     return [*faults, _ResetNonHttp(ProxyParameters(), seed)] if candidate.type == "http_error" else faults

@@ -1,7 +1,10 @@
 """The internal `explore` fault, which makes proxies take part in a search for weak spots.
 
 The proxies add trial tokens to requests and inject the faults that those tokens name. `spec.explore` resolves to this
-fault; documents cannot name it directly. This module also defines which fault types a search can use as candidates.
+fault; documents cannot name it directly.
+
+This module also defines which fault types a search can use as *candidates*, the faults that it tries. A candidate is
+either injected into single requests, or is a *global fault*, which affects all requests while it is active.
 """
 
 from __future__ import annotations
