@@ -7,7 +7,8 @@ process *adopts* the proxy process that is still running.
 
 Used by both processes:
 
-- `protocol` defines the messages, and has a blocking client.
+- `messages` defines the requests, the responses and their payloads.
+- `protocol` describes how they are sent, and has a blocking client.
 - `client` has the framed channel that passes file descriptors, and the asyncio client.
 
 In the main process:

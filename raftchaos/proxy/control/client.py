@@ -2,7 +2,8 @@
 
 `ProxyClient` has one method for each operation (see `raftchaos.proxy.control.protocol`).
 
-`ControlChannel`, which the server also uses, works on a plain socket because transports cannot pass descriptors.
+`ControlChannel`, which the server also uses, works on a plain socket because asyncio transports cannot pass file
+descriptors.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class ControlChannel:
         self.is_closed = False
 
     async def send(self, message: Any, fds: Sequence[int] = (), *, timeout: float) -> None:
-        """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or BadFrame if it is too large."""
+        """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or FrameError if too large."""
         data = memoryview(encode(to_builtins(message, builtin_types=(bytes,))))
         ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
         async with asyncio.timeout(timeout):
@@ -71,8 +72,9 @@ class ControlChannel:
     async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
         """Return the next message and its file descriptors, which the caller owns, or None if the other end has closed.
 
-        `timeout` applies to the first byte. A frame that has begun must be complete within `limits.CONTROL_CALL`.
-        Raises OSError, TimeoutError or BadFrame, after which the connection is unusable.
+        `timeout` applies to the first byte. A frame that has begun must be complete within
+        `limits.CONTROL_CALL_TIMEOUT`. Raises OSError, TimeoutError or FrameError, after which the connection is
+        unusable.
         """
         if not self._frames:
             async with asyncio.timeout(timeout):
@@ -210,15 +212,15 @@ class ProxyClient:
         """Send a request with file descriptors. Return the result and the received ones, for the caller to close."""
         try:
             async with self._lock, asyncio.timeout(timeout):
-                response, received_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
+                response, response_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
             if response.error is None:
-                return from_plain(response.answer, result_type), received_fds
+                return from_plain(response.answer, result_type), response_fds
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(
                 f"the proxy process at {self._path} did not serve {operation!r}: {str(error) or type(error).__name__}"
             ) from None
-        close_all(received_fds)
+        close_all(response_fds)
         error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
         raise error_class(response.error)
 

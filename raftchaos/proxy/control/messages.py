@@ -1,4 +1,11 @@
-"""The decoder validates each message against its class, so receivers need no checks of their own."""
+"""The messages of the control protocol, through which other processes manage the proxy process.
+
+A `ControlRequest` names an operation and gets one `ControlResponse`. The other classes are the arguments and results of
+single operations, which `raftchaos/proxy/DESIGN.md` lists. The decoder validates each message against its class, so
+receivers need no checks of their own.
+
+Field names are part of the wire format, and must stay the same across releases.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +41,7 @@ class ControlResponse(ControlMessage, frozen=True):
     error: str | None = None
     """The reason why the request was rejected, or None if it succeeded."""
     answer: Any = None
+    """The result of the operation."""
 
 
 class LeaseExtension(ControlMessage, frozen=True):
@@ -48,6 +56,7 @@ class TrialExchange(ControlMessage, frozen=True):
 
     key_prefix: str
     deal: Assignment | None
+    """The new assignment, or None to keep the current one."""
     at: BootTime
     """The time at which the main process sent it. The assignment expires relative to this, however late it is read."""
 

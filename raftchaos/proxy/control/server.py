@@ -42,7 +42,7 @@ _MAX_CLIENTS: Final = 16
 log = logging.getLogger("raftchaos.proxy")
 HandlerResult = tuple[Any, list[int]]
 """The result of an operation, and the file descriptors to send with it."""
-_UCRED = struct.Struct("3i")
+_UCRED = struct.Struct("3i")  # The C `struct ucred`: a process ID, a user ID and a group ID.
 
 
 class ControlServer:

@@ -35,6 +35,13 @@ from raftchaos.proxy.stats.effects import Effects, merge_effects
 from raftchaos.subprocesses import spawn
 from raftchaos.threads import shielded
 
+_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
+_MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
+
+T = TypeVar("T")
+
+log = logging.getLogger("raftchaos.proxy")
+
 
 class ProxyProcessHandle:
     """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
@@ -91,7 +98,7 @@ class ProxyProcessHandle:
             text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
         except OSError:
             return "X", 0
-        fields = text.rpartition(")")[2].split()  # These are the fields after the command name.
+        fields = text.rpartition(")")[2].split()  # These are the fields after the command name, from field 3 on.
         user_ticks = int(fields[11])
         system_ticks = int(fields[12])
         return fields[0], user_ticks + system_ticks
@@ -136,14 +143,6 @@ class ProxyProcessHandle:
         self.release()
         if self._popen is not None:
             self._popen.returncode = 0  # Otherwise, Python warns that the process is still running.
-
-
-_START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
-_MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
-
-T = TypeVar("T")
-
-log = logging.getLogger("raftchaos.proxy")
 
 
 class ProxySupervisor:

@@ -8,6 +8,9 @@ While no fault is active, the engine is *passive*: the caller forwards bytes unc
 fault that is injected in the middle of a keep-alive connection then still knows where the next request starts and which
 responses are outstanding. Otherwise, all data goes through `on_data`.
 
+UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. A connection is *opaque* if its
+protocol is not parsed. An *exchange* is a request with its response.
+
 All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
 """
 
@@ -73,8 +76,8 @@ class Engine:
         """
         out: list[Command] = []
         if self._stats.current_second.service_speaks_first:
-            self._pipeline.opaque_tracker = OpaqueExchangeTimer(self._stats.current_second)
-            self._pipeline.opaque_tracker.on_client_data(b"", now)
+            self._pipeline.opaque_timer = OpaqueExchangeTimer(self._stats.current_second)
+            self._pipeline.opaque_timer.on_client_data(b"", now)
         self._http_filter.host = host
         self._chain.open(faults, client, now)
         self._update_toxics(now, out)
@@ -82,8 +85,8 @@ class Engine:
         self._advance(now, out)
         if not self.is_ended:
             out.insert(0, Connect())
-        elif self._pipeline.opaque_tracker is not None:
-            self._pipeline.opaque_tracker.abandon_request()
+        elif self._pipeline.opaque_timer is not None:
+            self._pipeline.opaque_timer.abandon_request()
         else:  # A fault ended the connection before the client could send anything.
             self._stats.current_second.record_unserved(http=self._stats.requests > 0)
         return out
@@ -123,12 +126,12 @@ class Engine:
             self._on_client_identified(now, out, is_real_client=False)
             self._client_gave_up = not self._http_filter.just_sent_request(now)
             self._record_client_departure(now)
-            if self._pipeline.opaque_tracker is not None:
-                self._pipeline.opaque_tracker.on_client_close(now)
+            if self._pipeline.opaque_timer is not None:
+                self._pipeline.opaque_timer.on_client_close(now)
             if self._http_filter.on_client_close(now, out):
                 self._pipeline.input_ended[UPSTREAM] = True
         else:
-            self._end_opaque_exchange(in_order=self._client_gave_up)
+            self._end_opaque_exchange(orderly=self._client_gave_up)
             if not self._http_filter.on_server_close(CloseMode.CLOSE, now, out):
                 self._pipeline.input_ended[DOWNSTREAM] = True
         if not self.supports_half_close and (direction == UPSTREAM or self._pipeline.input_ended[DOWNSTREAM]):
@@ -147,8 +150,8 @@ class Engine:
         if self.is_ended:
             return out
         if direction == UPSTREAM:
-            if self._pipeline.opaque_tracker is not None:
-                self._pipeline.opaque_tracker.on_client_close(now)
+            if self._pipeline.opaque_timer is not None:
+                self._pipeline.opaque_timer.on_client_close(now)
             self._record_client_departure(now)
             self._finish(Reset(), out)
             return out
@@ -164,11 +167,11 @@ class Engine:
         if not self._pipeline.input_ended[DOWNSTREAM]:
             self._http_filter.client_closed_at = self._http_filter.client_closed_at or now
 
-    def _end_opaque_exchange(self, *, in_order: bool = False) -> None:
-        """Tell the opaque tracker that the service will send nothing more, unless data is still queued."""
-        turns = self._pipeline.opaque_tracker
-        if turns is not None and not self._pipeline.has_queued_data(DOWNSTREAM):
-            turns.abandon_request(orderly=in_order)
+    def _end_opaque_exchange(self, *, orderly: bool = False) -> None:
+        """Tell the opaque timer that the service will send nothing more, unless data is still queued."""
+        timer = self._pipeline.opaque_timer
+        if timer is not None and not self._pipeline.has_queued_data(DOWNSTREAM):
+            timer.abandon_request(orderly=orderly)
 
     def on_wake(self, now: float) -> list[Command]:
         """Handle the time requested by the last `Wake`. Early or repeated calls are harmless."""
@@ -233,10 +236,10 @@ class Engine:
         """Return the state that the fast path needs.
 
         The three values are whether the connection is idle between HTTP exchanges, whether its bytes need no parsing at
-        all, and the tracker that times the exchanges of an opaque protocol.
+        all, and the timer for the exchanges of an opaque protocol.
         """
         is_idle = self.is_passive and not self.is_ended and self._http_filter.is_idle()
-        return is_idle, self.is_passive and self._http_filter.is_opaque(), self._pipeline.opaque_tracker
+        return is_idle, self.is_passive and self._http_filter.is_opaque(), self._pipeline.opaque_timer
 
     # ---- Support for the fast path with faults that only delay data
 
@@ -261,7 +264,7 @@ class Engine:
         is_eligible = (
             http_filter.is_opaque()
             if http_filter.non_http_counter
-            else http_filter.is_idle() and self._pipeline.opaque_tracker is None
+            else http_filter.is_idle() and self._pipeline.opaque_timer is None
         )
         return self._pipeline.fast_path_shapers() if is_eligible else None
 
@@ -274,8 +277,8 @@ class Engine:
         """Record that the client of an opaque connection sent this data, or received it if `is_response` is true."""
         if is_response:
             self._pipeline.record_response_data(data, at)
-        elif self._pipeline.opaque_tracker is not None:
-            self._pipeline.opaque_tracker.on_client_data(data, at)
+        elif self._pipeline.opaque_timer is not None:
+            self._pipeline.opaque_timer.on_client_data(data, at)
 
     def replay_shaped(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> list[Command]:
         """Catch up on a message that the fast path has already shaped. `chunks` is the part that is still unsent."""
@@ -327,7 +330,7 @@ class Engine:
     # ---- Work that follows every event
 
     def _advance(self, now: float, out: list[Command]) -> None:
-        """Wake toxics, send the data that is due, forward ends, apply backpressure, and schedule the next wake-up."""
+        """Wake toxics, send the data that is due, forward EOFs, apply backpressure, and schedule the next wake-up."""
         if self.is_ended:
             return
         http_filter = self._http_filter
@@ -352,7 +355,7 @@ class Engine:
         self._schedule_wake(next_due_at, out)
 
     def _flush_pipeline(self, now: float, pause_upstream: bool, pause_downstream: bool, out: list[Command]) -> None:
-        """Forward due data and ends. This repeats because one end may cause another."""
+        """Forward the data and EOFs that are due. This repeats because one EOF may cause another."""
         pipeline = self._pipeline
         http_filter = self._http_filter
         pause_upstream = pause_upstream or (self.may_respond and pipeline.is_full(DOWNSTREAM))

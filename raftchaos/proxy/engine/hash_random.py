@@ -1,7 +1,10 @@
 """Reproducible random numbers, computed as hashes of a seed and a position.
 
 This is counter-based random number generation. There is no shared generator, so a decision about one connection or
-request does not depend on how others were interleaved with it.
+request does not depend on how others were interleaved with it. A *position* is any tuple that identifies a decision,
+such as the numbers of a connection and of a request on it.
+
+`ByteCorruptor` uses these numbers to corrupt a stream reproducibly.
 """
 
 from __future__ import annotations
@@ -9,6 +12,9 @@ from __future__ import annotations
 import hashlib
 import math
 import struct
+
+_BATCH = struct.Struct("256I")  # `RandomSequence` takes this many 32-bit words from each hash.
+_MAX_GAP_BYTES = 1e18  # This distance is longer than any real stream.
 
 
 def draw(seed: int, *position: int | str) -> float:
@@ -34,10 +40,6 @@ class RandomSequence:
             digest = hashlib.shake_128(self._key + b"/%d" % self._batch_number).digest(_BATCH.size)
             self._unused_words = list(_BATCH.unpack(digest))
         return self._unused_words.pop() / (1 << 32)
-
-
-_BATCH = struct.Struct("256I")
-_MAX_GAP_BYTES = 1e18  # This distance is longer than any real stream.
 
 
 class ByteCorruptor:

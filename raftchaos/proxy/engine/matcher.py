@@ -23,6 +23,9 @@ from raftchaos.safe_regex import Glob
 
 _TRACEPARENT: Final = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)")
 
+RequestPredicate = Callable[[RequestHead], bool]
+"""A function that returns whether a request matches one field of a matcher."""
+
 
 @lru_cache(maxsize=1_024)
 def _parse_ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
@@ -32,10 +35,6 @@ def _parse_ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Addres
     except ValueError:
         return None
     return getattr(address, "ipv4_mapped", None) or address
-
-
-RequestPredicate = Callable[[RequestHead], bool]
-"""A function that returns whether a request matches one field of a matcher."""
 
 
 class Matcher:
@@ -176,7 +175,7 @@ def trace_id(head: RequestHead) -> str | None:
 
 
 class ClientKey:
-    """The identifier of a client: `clientAddress`, `matches_connection`, `trace`, `header:NAME` or `cookie:NAME`."""
+    """The identifier of a client: `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
 
     def __init__(self, by: str) -> None:
         self.kind, _, self._name = by.partition(":")

@@ -49,7 +49,7 @@ class Pipeline:
         "command_timer",
         "eof_sent",
         "input_ended",
-        "opaque_tracker",
+        "opaque_timer",
         "preshaped_chunks",
         "resets_client",
     )
@@ -67,11 +67,11 @@ class Pipeline:
         self.eof_sent = [False, False]
         """Whether the end of a direction has left the pipeline."""
         self.close_mode: CloseMode | None = None
-        """The way to close the connection, set once the end from a toxic's cut has left the pipeline."""
+        """The way to close the connection, set once the EOF from `cut` has left the pipeline."""
         self.preshaped_chunks: TimedChunks | None = None
         """The chunks to use for the next `emit`, if the fast path has already called the toxic for that data."""
-        self.opaque_tracker: OpaqueExchangeTimer | None = None
-        """The tracker that times the exchanges of a protocol that is not parsed, while they are being counted."""
+        self.opaque_timer: OpaqueExchangeTimer | None = None
+        """The timer for the exchanges of a protocol that is not parsed, while they are being counted."""
         self.command_timer: CommandTimer | None = None
         """The timer of commands and queries, if a protocol filter parses them."""
 
@@ -85,7 +85,7 @@ class Pipeline:
         )
 
     def needs_attention(self) -> bool:
-        """Return whether `advance` has work even if no data is due: an end, a pause or a full queue."""
+        """Return whether `advance` has work even if no data is due: an EOF, a pause or a full queue."""
         if True in self.input_ended or True in self._paused:
             return True
         for stages in self._stages:
@@ -164,21 +164,21 @@ class Pipeline:
             return None
         if any(stage.saw_eof or stage.toxic.may_close for stage in upstream_stages + downstream_stages):
             return None
-        return upstream_stages[0].toxic.shape if upstream_stages else None, downstream_stages[
-            0
-        ].toxic.shape if downstream_stages else None
+        upstream_shaper = upstream_stages[0].toxic.shape if upstream_stages else None
+        downstream_shaper = downstream_stages[0].toxic.shape if downstream_stages else None
+        return upstream_shaper, downstream_shaper
 
     def _send(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
-        if direction == DOWNSTREAM and self.opaque_tracker is not None:
+        if direction == DOWNSTREAM and self.opaque_timer is not None:
             self.record_response_data(data, now)
             if self.command_timer is not None:
                 self.command_timer.on_sent(now, everything=not self.has_queued_data(DOWNSTREAM))
         out.append(Send(direction, data))
 
     def record_response_data(self, data: bytes, now: float) -> None:
-        """Tell the opaque tracker that the client receives data, and drop the tracker once it stops counting."""
-        if self.opaque_tracker is not None and not self.opaque_tracker.on_server_data(data, now):
-            self.opaque_tracker = None
+        """Tell the opaque timer that the client receives data, and drop the timer once it stops counting."""
+        if self.opaque_timer is not None and not self.opaque_timer.on_server_data(data, now):
+            self.opaque_timer = None
 
     def _feed_stages(
         self,
@@ -190,7 +190,7 @@ class Pipeline:
         now: float,
         out: list[Command],
     ) -> None:
-        """Pass data, or an end, through the stages from `index` on. It left the previous stage at time `at`."""
+        """Pass data, or an EOF, through the stages from `index` on. It left the previous stage at time `at`."""
         if not data:
             self._feed_eof(index, direction, at, now, out)
             return
@@ -249,7 +249,7 @@ class Pipeline:
                     self._feed_eof(index, direction, now, now, out)
 
     def advance(self, direction: int, now: float, should_pause: bool, out: list[Command]) -> None:
-        """Send due data, forward an end, and pause or resume reading.
+        """Send due data, forward an EOF, and pause or resume reading.
 
         `should_pause` is true if the caller has its own reason to pause.
         """

@@ -32,6 +32,13 @@ from raftchaos.proxy.protocols.http1.rewrite import Edit
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice
 
+DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
+"""The directions that each value of the parameter `direction` stands for."""
+
+FAULTS: Final[dict[str, type[TrafficFault]]] = {}
+"""All fault classes of the data plane, by type."""
+
+
 DirectedChunks = list[tuple[int, bytes]]
 """Pieces of data, each with the direction in which to send it."""
 
@@ -227,7 +234,7 @@ class Toxic:
         """Return when to forward the end of a shaped direction, which arrived at time `at` after all its data."""
         return at
 
-    def on_end_queued(self, direction: int, line: DelayQueue) -> None:
+    def on_end_queued(self, direction: int, queue: DelayQueue) -> None:
         """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
 
     def take_over_from(self, predecessor: Toxic) -> None:
@@ -365,11 +372,3 @@ class TrafficFault(ABC):
     def is_hit(self, *position: int | str) -> bool:
         """Return whether the fault's probability selects this position."""
         return self.probability == 1 or (self.probability > 0 and draw(self.seed, *position) < self.probability)
-
-
-DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
-"""The directions that each value of the parameter `direction` stands for."""
-
-
-FAULTS: Final[dict[str, type[TrafficFault]]] = {}
-"""All fault classes of the data plane, by type."""

@@ -1,5 +1,7 @@
 """The chain of toxics on one connection, kept in step with the faults of its proxy.
 
+A *toxic* is the state and behavior of one fault on one connection.
+
 Two kinds of fault are attached late. A fault that spares kubelet probes waits until the connection is known to come
 from a real client. A fault that matches on the host waits until the client has sent its TLS server name (SNI).
 """

@@ -1,7 +1,8 @@
 """Writes, reads and removes the trial token in a request header, by default W3C `baggage`.
 
-A trial token tells the proxies behind the entry which faults to inject into a request. It travels as one *member* of a
-header that the services propagate, next to whatever else that header carries.
+During a search for weak spots, the *entry* (the proxy in front of the service) adds a trial token to a request, to tell
+the proxies behind it which faults to inject into that request. The token travels as one *member* of a header that the
+services propagate, next to whatever else that header carries.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ _TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
 _MAX_PERCENT_DECODINGS: Final = 4
 """Each service on the way may decode a header once and pass it on decoded."""
 _TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
+"""Groups: the tag, the checksum, the payload, and within the payload the trial number and the fault indexes."""
 
 
 class TrialHeaderCodec:

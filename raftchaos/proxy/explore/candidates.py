@@ -20,6 +20,7 @@ from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, Tim
 from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
 
 _HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
+"""The prefixes of the counters that `on_not_http` receives for traffic that is HTTP after all, and is not reset."""
 
 
 class CandidateEffect(EffectCounters, ExchangeObserver):
@@ -36,9 +37,9 @@ class CandidateEffect(EffectCounters, ExchangeObserver):
         self._search_effect = search_effect
         self._changed = self._answered = 0
 
-    def add_delay(self, seconds: float, what: str = "") -> None:
-        self._changed += bool(what)
-        self._search_effect.add_delay(seconds, what)
+    def add_delay(self, seconds: float, counter: str = "") -> None:
+        self._changed += bool(counter)
+        self._search_effect.add_delay(seconds, counter)
 
     def add(self, name: str, amount: float = 1) -> None:
         self._search_effect.add(name, amount)

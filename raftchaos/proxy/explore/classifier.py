@@ -1,6 +1,6 @@
 """Classifies a response as served, failed or suspicious, from its status and the start of its body.
 
-A *suspicious* response resembles an error that the document does not define as a failure. The search compares such
+A *suspicious* response resembles an error that the experiment does not define as a failure. The search compares such
 responses with those to requests without faults.
 """
 
@@ -18,7 +18,7 @@ from raftchaos.proxy.stats.counters import endpoint_of
 INSPECTED_BODY_BYTES: Final = 4 * 1024
 
 _NOT_MODIFIED: Final = 304
-_SEARCH_LOCATION: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
+_FIND_LOCATION_HEADER: Final = re.compile(rb"\nlocation:[ \t]*([^\r\n]*)", re.I).search
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 _ERROR_PHRASES: Final = (
     rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
@@ -38,7 +38,7 @@ _MATCH_ERROR_BODY: Final = re.compile(
 
 
 def classify_response(response: bytes, *, status: int, chunked: bool, error_texts: Sequence[bytes]) -> ResponseClass:
-    """Return `FAILED`, `LOOKS_WRONG` or `SERVED` for a response.
+    """Return `FAILED`, `LOOKS_WRONG` (suspicious) or `SERVED` for a response.
 
     Args:
         response: The first bytes of the response, including its head. This is empty for a gRPC call.
@@ -66,7 +66,7 @@ def response_fingerprint(response: bytes, status: int) -> int:
 
 
 def _redirect_target(response: bytes, status: int) -> bytes:
-    match = _SEARCH_LOCATION(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
+    match = _FIND_LOCATION_HEADER(response.partition(b"\r\n\r\n")[0]) if 300 <= status < 400 else None
     return match[1] if match else b""
 
 
@@ -75,7 +75,7 @@ def _dechunk(data: bytes) -> bytes:
     reader.data_spans = []
     try:
         reader.consume(data, 0)
-    except AmbiguousLengthError:  # The request has failed in this case.
+    except AmbiguousLengthError:  # The chunks are malformed, so the request has failed anyway.
         return b""
     return b"".join(data[begin:end] for begin, end in reader.data_spans)
 

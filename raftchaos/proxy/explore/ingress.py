@@ -4,8 +4,8 @@ The entry attaches a *trial token* to some requests, the *participants*. The tok
 proxies inject into that request. The entry reports the outcome of each participant, and counts all other requests by
 endpoint. It removes tokens that come from outside, and never selects a health check.
 
-`ParticipantSelector` chooses the requests that get a token. It enforces the document's limits, whatever an
-assignment asks for.
+`ParticipantSelector` chooses the requests that get a token. The leader sends the tokens in an *assignment*, and the
+selector enforces the experiment's limits, whatever an assignment asks for.
 """
 
 from __future__ import annotations
@@ -44,10 +44,25 @@ from raftchaos.records.record import MAX_INT64
 
 _MAX_BURST: Final = 2
 """The number of participants that can be saved up during a time without any."""
+_MAX_ENDPOINT_CREDIT: Final = 2.0
+"""The credit, in participants, that one endpoint can save up."""
 _MAX_REMEMBERED_ENDPOINTS: Final = 1_000
 """Beyond this number, the endpoint that has had no assignment for the longest time is forgotten."""
 _EPSILON: Final = 1e-9
 """The tolerance for rounding errors: twenty times 0.05 must count as 1."""
+
+_MAX_COUNTED_ENDPOINTS: Final = 1_000
+"""The most endpoints that are counted between two reports. Requests to further endpoints count as `OTHER`."""
+_MAX_REPORTED_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
+_FIND_HEALTH_CHECK_HEADER: Final = re.compile(
+    rb"\n(?:%s:|user-agent: *(?:kube-probe|elb-healthchecker|googlehc|envoy/hc|consul health))"
+    % PROBE_HEADER.lower().encode(),
+    re.I,
+).search
+"""Finds the headers of probes and health checks. Failing those would distort a verdict, or get a server restarted or
+taken out of service.
+"""
+_GRPC_HEALTH: Final = b"/grpc.health."
 
 
 class _EndpointBucket:
@@ -108,7 +123,7 @@ class ParticipantSelector:
             bucket = next(filter(None, map(self._assigned.get, endpoint_families(name))), None)
         if bucket is None or not bucket.tokens:
             return None
-        bucket.credit = credit = min(bucket.credit + bucket.share, 2.0)
+        bucket.credit = credit = min(bucket.credit + bucket.share, _MAX_ENDPOINT_CREDIT)
         if credit + _EPSILON < 1:
             return None
         total_credit = self._requests * self._total_share + _EPSILON
@@ -125,20 +140,6 @@ class ParticipantSelector:
         bucket.credit -= 1
         bucket.required_credit = bucket.queue_position = 0.0
         return bucket.tokens.popleft()
-
-
-_MAX_COUNTED_ENDPOINTS: Final = 1_000
-"""The limit between two reports. Requests to further endpoints count as `OTHER`."""
-_MAX_REPORTED_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
-_SEARCH_HEALTH_CHECK: Final = re.compile(
-    rb"\n(?:%s:|user-agent: *(?:kube-probe|elb-healthchecker|googlehc|envoy/hc|consul health))"
-    % PROBE_HEADER.lower().encode(),
-    re.I,
-).search
-"""Finds the headers of probes and health checks. Failing those would distort a verdict, or get a server restarted or
-taken out of service.
-"""
-_GRPC_HEALTH: Final = b"/grpc.health."
 
 
 class _NonParticipantWatcher(ExchangeObserver):
@@ -174,11 +175,11 @@ class _ParticipantWatcher(ExchangeObserver):
         "started_at",
     )
 
-    def __init__(self, entry: SearchEntry, number: int, now: float, apart: bool) -> None:
+    def __init__(self, entry: SearchEntry, number: int, now: float, excluded_from_stats: bool) -> None:
         self._entry = entry
         self.number = number
         self.started_at = now
-        self.excluded_from_stats = apart  # type: ignore[misc]
+        self.excluded_from_stats = excluded_from_stats  # type: ignore[misc]
         self._response_start = b""
         self._capture_limit = 0
         self._chunked = False
@@ -202,8 +203,8 @@ class _ParticipantWatcher(ExchangeObserver):
             )
         if seconds > entry.late_seconds and result is not ResponseClass.FAILED:
             result = ResponseClass.LATE
-        form = response_fingerprint(self._response_start, status) if result is ResponseClass.LOOKS_WRONG else 0
-        entry.outcomes.append(TrialOutcome(self.number, result, seconds * 1000, form))
+        fingerprint = response_fingerprint(self._response_start, status) if result is ResponseClass.LOOKS_WRONG else 0
+        entry.outcomes.append(TrialOutcome(self.number, result, seconds * 1000, fingerprint))
 
 
 class SearchEntry(TrafficFault):
@@ -214,9 +215,8 @@ class SearchEntry(TrafficFault):
         self._codec = codec
         self._selector = ParticipantSelector(exploration.customers_share, seed)
         self._until = 0.0  # The trial tokens expire at this time.
-        self._request_timeout = (
-            exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
-        ) / 1000 + limits.TRIAL_GRACE_SECONDS
+        late_ms = exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
+        self._request_timeout = late_ms / 1000 + limits.TRIAL_GRACE_SECONDS
         self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
         self.error_texts = [text.encode() for text in exploration.error_texts]
         self.in_flight: dict[int, _ParticipantWatcher] = {}
@@ -233,11 +233,12 @@ class SearchEntry(TrafficFault):
             self._until = sent_at + limits.TRIAL_LIFETIME
         elif now >= self._until:
             unused = self._selector.replace(())
-        for participant in [
+        overdue = [
             participant
             for participant in self.in_flight.values()
             if now - participant.started_at > self._request_timeout
-        ]:
+        ]
+        for participant in overdue:
             del self.in_flight[participant.number]
             self.outcomes.append(
                 TrialOutcome(participant.number, ResponseClass.LATE, (now - participant.started_at) * 1000)
@@ -286,9 +287,9 @@ class SearchEntry(TrafficFault):
 
 def _is_health_check(head: RequestHead) -> bool:
     if isinstance(head.fields, bytes):
-        return _SEARCH_HEALTH_CHECK(head.fields) is not None
+        return _FIND_HEALTH_CHECK_HEADER(head.fields) is not None
     return head.target.startswith(_GRPC_HEALTH) or any(
-        _SEARCH_HEALTH_CHECK(b"\n%s:%s" % field) for field in head.fields
+        _FIND_HEALTH_CHECK_HEADER(b"\n%s:%s" % field) for field in head.fields
     )
 
 

@@ -1,7 +1,8 @@
 """Injects the faults of a search for weak spots at a proxy behind the entry.
 
-The injector reads the trial token of each request, records its trial number for the next report, and applies the fault
-that the token names for this proxy to that request only.
+The *entry*, the proxy in front of the service, attaches a *trial token* to some requests. The injector reads the token
+of each request, records its trial number for the next report, and applies the fault that the token names for this proxy
+to that request only.
 """
 
 from __future__ import annotations
@@ -64,12 +65,14 @@ class TrialInjector(TrafficFault):
             for request_faults in faults.values()
             if (toxic := request_faults.http.create_toxic(0, ClientInfo(""), 0.0)) is not None
         ]
-        self.responds = any(toxic.acts_on_responses for toxic in toxics)
-        self.ends = any(toxic.may_close or (toxic.acts_on_responses and toxic.shapes(DOWNSTREAM)) for toxic in toxics)
+        self.acts_on_responses = any(toxic.acts_on_responses for toxic in toxics)
+        self.may_close = any(
+            toxic.may_close or (toxic.acts_on_responses and toxic.shapes(DOWNSTREAM)) for toxic in toxics
+        )
         self.directions = [
             direction
             for direction in (UPSTREAM, DOWNSTREAM)
-            if self.ends or any(toxic.shapes(direction) for toxic in toxics)
+            if self.may_close or any(toxic.shapes(direction) for toxic in toxics)
         ]
 
     def take_observation(self) -> ProxyObservation:
@@ -128,8 +131,8 @@ class _TrialInjectorToxic(Toxic):
         self._injector = injector
         self._position = position
         self._client = client
-        self.may_close = injector.ends  # type: ignore[misc]
-        self.acts_on_responses = injector.responds  # type: ignore[misc]
+        self.may_close = injector.may_close  # type: ignore[misc]
+        self.acts_on_responses = injector.acts_on_responses  # type: ignore[misc]
         self._toxics: dict[TrafficFault, Toxic | None] = {}  # Each is created on first use.
         # A toxic that may close the connection keeps its request forever, so there is at most one.
         self._closing_toxic: Toxic | None = None
@@ -193,16 +196,16 @@ class _TrialInjectorToxic(Toxic):
             self.close_mode = CloseMode.HANG_UP
         return at
 
-    def on_end_queued(self, direction: int, line: DelayQueue) -> None:
+    def on_end_queued(self, direction: int, queue: DelayQueue) -> None:
         """Add `Connection: close` to a delayed response if the upstream has meanwhile closed the connection as idle.
 
         Otherwise the client would send its next request before it sees the end of the connection, and that request
         would fail although nothing was down.
         """
-        exchange = line.chunks[-1][2]
+        exchange = queue.chunks[-1][2]
         if direction == UPSTREAM or exchange is None or exchange.trial_toxic is None:
             return
-        index, data = next((index, chunk[1]) for index, chunk in enumerate(line.chunks) if chunk[2] is exchange)
+        index, data = next((index, chunk[1]) for index, chunk in enumerate(queue.chunks) if chunk[2] is exchange)
         response = exchange.response  # This is None if the response arrived in one piece.
         starts_with_head = (
             match_complete_response(data) if response is None else response.well_formed and data == response.fields
@@ -211,7 +214,7 @@ class _TrialInjectorToxic(Toxic):
             head_size = data.index(b"\r\n\r\n") + 4
             head = MutableHead(data[:head_size])
             head.set(b"Connection", b"close")
-            line.replace_chunk(index, head.encode() + data[head_size:])
+            queue.replace_chunk(index, head.encode() + data[head_size:])
 
     def on_wake(self, now: float) -> None:
         if self._closing_toxic is not None and self._closing_toxic.wake_at <= now:

@@ -4,13 +4,10 @@ Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, wh
 *position* is the number of a connection since the fault was injected. Random decisions are hashes of the seed and the
 position, so they are reproducible.
 
-A `ConnectionFault` affects whole connections, regardless of their protocol.
-
-An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
-
-A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
-
-A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions.
+- A `ConnectionFault` affects whole connections, regardless of their protocol.
+- An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
+- A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
+- A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions.
 """
 
 from __future__ import annotations
@@ -33,7 +30,41 @@ from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, Mut
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 from raftchaos.safe_regex import Glob
 
+_REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
+PLAIN_TEXT: Final = "text/plain; charset=utf-8"
+_BODY_SPECIFIC_HEADERS: Final = (
+    b"Content-Encoding",
+    b"Content-MD5",
+    b"Digest",
+    b"Content-Digest",
+    b"ETag",
+    b"Content-Range",
+)
+"""The headers that describe a particular body, and become wrong when it is replaced."""
+
+_SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
+"""An SQL comment. An unterminated one takes the rest of the text, to avoid a slow new search at each `/*`."""
+_STRING_LITERAL: Final = re.compile(r"'[^']*+'?")
+_MAX_STATEMENT_SPLITS: Final = 16  # A query text is split into statements at no more than this many semicolons.
+_WRITE_STATEMENT: Final = re.compile(
+    r"(?:with\b.*?\b)?"
+    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
+    r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
+    r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
+)
+"""A statement that writes (group 1 is its command), or a SELECT that locks rows (group 2 is its locking clause)."""
+_CONTROL_STATEMENT: Final = re.compile(
+    r"(abort|begin|close|commit|deallocate|discard|end|listen|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
+)
+"""A statement that controls the session or a transaction.
+
+Connection pools send these to clean up connections, so they are never refused, except for a COMMIT that a matcher
+names.
+"""
+
+
 ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
+HttpFaultT = TypeVar("HttpFaultT", bound="HttpFault")
 
 
 class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
@@ -57,20 +88,6 @@ class ConnectionFault(TrafficFault):
     @abstractmethod
     def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
         """Return the toxic for a selected connection, or None if the connection needs none."""
-
-
-_REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
-PLAIN_TEXT: Final = "text/plain; charset=utf-8"
-_BODY_SPECIFIC_HEADERS: Final = (
-    b"Content-Encoding",
-    b"Content-MD5",
-    b"Digest",
-    b"Content-Digest",
-    b"ETag",
-    b"Content-Range",
-)
-"""The headers that describe a particular body, and become wrong when it is replaced."""
-HttpFaultT = TypeVar("HttpFaultT", bound="HttpFault")
 
 
 class HttpFault(TrafficFault):
@@ -339,27 +356,6 @@ class RefusingFault(TrafficFault):
             self.effect.add("control")
             return None
         return RefusingToxic(self, position)
-
-
-_SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
-"""An SQL comment. An unterminated one takes the rest of the text, to avoid a slow new search at each `/*`."""
-_STRING_LITERAL: Final = re.compile(r"'[^']*+'?")
-_MAX_STATEMENT_SPLITS: Final = 16  # A query text is split into statements at no more than this many semicolons.
-_WRITE_STATEMENT: Final = re.compile(
-    r"(?:with\b.*?\b)?"
-    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
-    r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
-    r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
-)
-"""A statement that writes (group 1 is its command), or a SELECT that locks rows (group 2 is its locking clause)."""
-_CONTROL_STATEMENT: Final = re.compile(
-    r"(abort|begin|close|commit|deallocate|discard|end|listen|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
-)
-"""A statement that controls the session or a transaction.
-
-Connection pools send these to clean up connections, so they are never refused, except for a COMMIT that a matcher
-names.
-"""
 
 
 class StatementFault(RefusingFault):

@@ -42,9 +42,8 @@ class Explore(TrafficFault):
         self._candidate_effects: dict[int, CandidateEffect] = {}  # These are the candidates of this proxy, by index.
         self._global_fault: int | None = None
         self._until = 0.0  # The global fault expires at this time.
-        self._global_fault_parts: list[
-            TrafficFault
-        ] = []  # This is empty unless the global fault belongs to this proxy.
+        # This is empty unless the global fault belongs to this proxy.
+        self._global_fault_parts: list[TrafficFault] = []
 
     def bind_to_proxy(self, proxy: ProxySpec) -> None:
         exploration = self._exploration
@@ -52,17 +51,19 @@ class Explore(TrafficFault):
         codec = TrialHeaderCodec(exploration.header, self.seed)
         if name == exploration.entry:
             self._entry = self._adopt(SearchEntry(exploration, codec, self.seed))
-        local = {index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == name}
-        if not local:
+        local_candidates = {
+            index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == name
+        }
+        if not local_candidates:
             return
-        for candidate in local.values():
+        for candidate in local_candidates.values():
             if candidate.everybody:
                 # Build the faults once now, so that an invalid candidate is rejected before it is activated.
                 build_global_faults(candidate, self.seed)
-        self._candidate_effects = {index: CandidateEffect(index, self.effect) for index in local}
+        self._candidate_effects = {index: CandidateEffect(index, self.effect) for index in local_candidates}
         faults = {
             index: build_request_faults(candidate, self.seed + index, self._candidate_effects[index])
-            for index, candidate in local.items()
+            for index, candidate in local_candidates.items()
             if not (candidate.everybody or exploration.look_only)
         }
         is_third_party = proxy.upstream.startswith("https://") and self._entry is None

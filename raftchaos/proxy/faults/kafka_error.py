@@ -167,7 +167,7 @@ class KafkaErrorToxic(KafkaToxic):
             return RequestChange(local_response=request.encode_response({"topics": failed_topics}))
         message.fields["wait"] = 0  # A broker answers a Fetch request with an error immediately.
 
-        def amend(response_frame: bytes, now: float) -> bytes:
+        def add_failed_topics(response_frame: bytes, now: float) -> bytes:
             response = request.read_response(response_frame, api.response_prefix_schema or api.response_schema)
             if api is not kafka.FETCH:
                 response.fields["topics"] = [*failed_topics, *(response.fields["topics"] or ())]
@@ -183,7 +183,7 @@ class KafkaErrorToxic(KafkaToxic):
                 )
             )
 
-        return RequestChange(message.encode(), rewrite_response=amend)
+        return RequestChange(message.encode(), rewrite_response=add_failed_topics)
 
     def _reject_group_request(self, request: RequestHeader, fields: FieldValues) -> RequestChange | None:
         """Answer a request about consumer groups with the error, if all of its groups match."""

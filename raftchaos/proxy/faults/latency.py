@@ -25,6 +25,9 @@ _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviati
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
 
+QuantilePoints = list[tuple[float, float]]
+"""Points of a cumulative distribution: a fraction of all delays, and the seconds that they do not exceed."""
+
 
 class LatencyToxic(HttpToxic["Latency"]):
     """Delays the data of one connection.
@@ -225,10 +228,6 @@ class Latency(HttpFault):
         self.effect.add("connections")
         toxic_class = EventLatencyToxic if self.every_event else LatencyToxic
         return toxic_class(self, position, client)
-
-
-QuantilePoints = list[tuple[float, float]]
-"""Points of a cumulative distribution: a fraction of all delays, and the seconds that they do not exceed."""
 
 
 def _interpolate_quantile(points: QuantilePoints, quantile: float) -> float:

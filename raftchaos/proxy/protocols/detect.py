@@ -1,7 +1,8 @@
 """Protocol detection: identify a connection that does not speak HTTP/1.1 by its first bytes.
 
 If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is relayed
-as opaque bytes.
+as opaque bytes. In both cases, HTTP faults cannot affect the connection, and report it under an effect counter such as
+`skipped_redis`.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline],
     ("skipped_postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
     ("skipped_mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
 )
-"""For each database or broker: its counter, the direction of its first message, that message, and its filter."""
+"""For each database or broker: its effect counter, the direction of its first message, that message, and its filter."""
 
 
 def detect_protocol(
-    direction: int, data: bytes, client_prefix: bytes, pipes: Pipeline, stats: ProxyCounters
+    direction: int, data: bytes, client_prefix: bytes, pipeline: Pipeline, stats: ProxyCounters
 ) -> tuple[str, ProtocolFilter | None]:
     """Identify the protocol of a new connection, and create its filter.
 
@@ -67,9 +68,9 @@ def detect_protocol(
         is_http2 = may_be_server_preface(data) and PREFACE.startswith(client_prefix)
     if is_http2:
         stats.current_second.record_upgrade("http2")
-        return "skipped_http2", Http2Filter(pipes, stats)
+        return "skipped_http2", Http2Filter(pipeline, stats)
     if direction == UPSTREAM or not client_prefix:
         for counter, first_direction, signature, make_filter in _SIGNATURES:
             if first_direction == direction and signature.match(data):
-                return counter, make_filter(pipes)
+                return counter, make_filter(pipeline)
     return SKIPPED_NOT_HTTP, None

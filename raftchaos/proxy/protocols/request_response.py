@@ -59,7 +59,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         "close_mode",
         "command_timer",
         "must_reset",
-        "pipes",
+        "pipeline",
         "toxics",
         "unparsable",
         "unparsable_counter",
@@ -68,9 +68,9 @@ class RequestResponseFilter(ProtocolFilter, ABC):
     protocol: ClassVar[str]
     """The protocol's name, as it appears in `Toxic.protocol`."""
 
-    def __init__(self, pipes: Pipeline, requests: RequestParser) -> None:
-        self.pipes = pipes
-        self.command_timer = pipes.command_timer = CommandTimer()
+    def __init__(self, pipeline: Pipeline, requests: RequestParser) -> None:
+        self.pipeline = pipeline
+        self.command_timer = pipeline.command_timer = CommandTimer()
         """Measures the time from each request to its response."""
         self._request_parser = requests
         self._flushed_bytes = 0  # The length of the prefix of the parser's buffer that was already relayed.
@@ -145,10 +145,10 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self.command_timer.now = now
         self._try_parse_passively(direction, data)
         if direction == DOWNSTREAM:
-            self.pipes.record_response_data(data, now)
+            self.pipeline.record_response_data(data, now)
             self.command_timer.on_sent(now, everything=True)
-        elif self.pipes.opaque_tracker is not None:
-            self.pipes.opaque_tracker.on_client_data(data, now)
+        elif self.pipeline.opaque_timer is not None:
+            self.pipeline.opaque_timer.on_client_data(data, now)
 
     def on_close(self) -> None:
         self.command_timer.abandon_all()
@@ -173,11 +173,11 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         self.command_timer.now = now
-        if direction == UPSTREAM and self.pipes.opaque_tracker is not None:
-            self.pipes.opaque_tracker.on_client_data(data, now)
+        if direction == UPSTREAM and self.pipeline.opaque_timer is not None:
+            self.pipeline.opaque_timer.on_client_data(data, now)
         if not (self.toxics or self.has_pending_work):  # Any active toxics act only on bytes.
             self._try_parse_passively(direction, data)
-            self.pipes.emit(direction, None, data, now, out)
+            self.pipeline.emit(direction, None, data, now, out)
             return
         unsent = self.unsent_bytes(direction)
         self._consumed_bytes = 0
@@ -191,7 +191,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             self.unparsable = True
             # The pending effects of a fault cannot be completed on an opaque stream.
             self.must_reset = self.has_pending_work
-            self.pipes.emit(direction, None, (unsent + data)[self._consumed_bytes :], now, out)
+            self.pipeline.emit(direction, None, (unsent + data)[self._consumed_bytes :], now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
         """Return the bytes that were received but not forwarded, because they cannot be parsed yet."""
@@ -206,7 +206,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             length: The original length of the fragment, if `data` replaces it.
         """
         self._consumed_bytes += len(data) if length is None else length
-        self.pipes.emit(direction, None, data, now, out)
+        self.pipeline.emit(direction, None, data, now, out)
 
     def _on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
         for fragment in self._request_parser.feed(data):
@@ -219,7 +219,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
                 if replacement is None:
                     self.on_request_forwarded(fragment.request)
                 else:
-                    self.pipes.emit(UPSTREAM, None, replacement, now, out)
+                    self.pipeline.emit(UPSTREAM, None, replacement, now, out)
             remainder = fragment.data[already_sent:]
             self.forward(UPSTREAM, b"" if self._discarding_request else remainder, now, out, length=len(remainder))
         self.after_client_data(now, out)
@@ -231,4 +231,4 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             buffer = self._request_parser.buffer
             already_sent = self._flushed_bytes
             self._flushed_bytes = len(buffer)
-            self.pipes.emit(UPSTREAM, None, buffer[already_sent:], now, out)
+            self.pipeline.emit(UPSTREAM, None, buffer[already_sent:], now, out)

@@ -38,6 +38,13 @@ from raftchaos.records.files import read_record, write_record
 _MAX_REPORTED_PROBLEMS: Final = 16  # A server may keep announcing new addresses forever.
 _HOST_ALIASES: Final = {"localhost": "127.0.0.1"}
 
+_TLS_HANDSHAKE_BYTE: Final = b"\x16"
+_TLS_PROBLEM: Final = (
+    "clients speak TLS with the servers, so that addresses cannot be rewritten and they bypass raftchaos: add the "
+    "proxy with --certificate and --key, and with https:// before its upstream"
+)
+
+
 log = logging.getLogger("raftchaos.proxy")
 
 
@@ -177,13 +184,6 @@ def _local_scope(host: str) -> str | None:
     return "link-local" if is_link_local(host) else None
 
 
-_TLS_HANDSHAKE_BYTE: Final = b"\x16"
-_TLS_PROBLEM: Final = (
-    "clients speak TLS with the servers, so that addresses cannot be rewritten and they bypass raftchaos: add the "
-    "proxy with --certificate and --key, and with https:// before its upstream"
-)
-
-
 class _TappedTransport:
     """A transport wrapper that passes all written data to a callback as well."""
 
@@ -196,6 +196,7 @@ class _TappedTransport:
         self._transport.write(data)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Report the extra key `rewritten`, which tells the proxy not to use the socket directly."""
         return True if name == "rewritten" else self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:

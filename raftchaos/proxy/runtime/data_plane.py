@@ -1,7 +1,8 @@
 """The root object of the proxy process: its proxies, their shared resources and the fault table.
 
 `DataPlane` carries out the requests of the control server. It also runs three kinds of timer: one reverts faults when
-their lease expires, one per proxy switches pulses, and one closes the traffic bucket of each second.
+their lease expires, one per proxy switches *pulses* (faults that turn on and off repeatedly), and one closes the
+*traffic bucket*, the statistics of each second.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class DataPlane:
         return merge_reports(reports)
 
     def _apply_global_fault(self, name: str, now: float) -> None:
-        """Update a proxy after an assignment. Its faults are nearly always unchanged, which spares the connections."""
+        """Update a proxy after an assignment. Its connections are updated only if its faults changed, which is rare."""
         if self.proxies[name].injected_faults != self.fault_table.faults_on(name, now):
             self._on_faults_changed(name)
         elif name in self._pulse_timers:

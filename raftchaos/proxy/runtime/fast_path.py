@@ -29,9 +29,14 @@ from raftchaos.proxy.stats.counters import ProxyCounters
 
 MAX_FAST_PATH_BYTES: Final = 16 * 1024
 """Only reads below this size take a fast path. No toxic has a smaller buffer limit."""
+
+MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
+
 _PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
 _NOTHING_HELD: Final[TimedChunks] = []
 """The marker for a message of which nothing is left to send. It is compared by identity."""
+
+log = logging.getLogger("raftchaos.proxy")
 
 
 class DelayPathOwner(Protocol):
@@ -200,10 +205,6 @@ class DelayFastPath:
         self._owner.execute(self._engine.replay_shaped(direction, data, at, chunks))
 
 
-log = logging.getLogger("raftchaos.proxy")
-MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
-
-
 class FastPathOwner(DelayPathOwner, Protocol):
     """The interface that `FastPath` needs from its connection."""
 
@@ -247,7 +248,7 @@ class FastPath:
     __slots__ = (
         "_batch",
         "_engine",
-        "_opaque_tracker",
+        "_opaque_timer",
         "_owner",
         "_pending_request",
         "_requested_at",
@@ -264,7 +265,7 @@ class FastPath:
         self._batch = batch
         self._pending_request: bytes | None = None  # It was forwarded, and its response has not arrived.
         self._requested_at = 0.0
-        self._opaque_tracker: OpaqueExchangeTimer | None = None
+        self._opaque_timer: OpaqueExchangeTimer | None = None
         self.stats = stats
         self.delay_path = DelayFastPath(owner, engine, stats)
         """The fast path that takes over while faults only delay data."""
@@ -285,8 +286,8 @@ class FastPath:
             return True
         if self.is_opaque:
             self.stats.bytes_up += len(data)
-            if self._opaque_tracker is not None:
-                self._opaque_tracker.on_client_data(data, now)
+            if self._opaque_timer is not None:
+                self._opaque_timer.on_client_data(data, now)
         return self.is_opaque
 
     def try_response(self, data: bytes, now: float) -> bool:
@@ -303,8 +304,8 @@ class FastPath:
             return True
         if self.is_opaque:
             self.stats.bytes_down += len(data)
-            if self._opaque_tracker is not None:
-                self._opaque_tracker.on_server_data(data, now)
+            if self._opaque_timer is not None:
+                self._opaque_timer.on_server_data(data, now)
         return self.is_opaque
 
     def catch_up(self) -> None:
@@ -324,7 +325,7 @@ class FastPath:
 
     def refresh(self) -> None:
         """Ask the engine, which must be up to date, whether the next data may take the fast path."""
-        self.is_idle, self.is_opaque, self._opaque_tracker = self._engine.fast_path_state()
+        self.is_idle, self.is_opaque, self._opaque_timer = self._engine.fast_path_state()
 
     def replay(self, *reads: tuple[int, bytes, float]) -> None:
         """Show already forwarded reads to the engine. Each is a direction, the data and its arrival time."""

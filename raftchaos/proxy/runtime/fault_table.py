@@ -4,10 +4,8 @@ Each fault has a unique *key* and depends on one of two *leases*, which are dead
 extending. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
 changes the table and takes `now` checks the leases first.
 
-A fault with a *pulse* stays in the table while its schedule switches it on and off. The table has no clock: callers
-pass the time in CLOCK_BOOTTIME seconds.
-
-`PulseSchedule` computes the times at which a pulse switches.
+A fault with a *pulse* stays in the table while its `PulseSchedule` switches it on and off. The table has no clock:
+callers pass the time in CLOCK_BOOTTIME seconds.
 """
 
 from __future__ import annotations
@@ -24,6 +22,13 @@ from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.base import Pulse
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.stats.effects import Effects, merge_effects
+
+_MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
+
+_MAX_ENDED_KEYS: Final = 10_000  # A late request cannot inject one of these ended faults again.
+
+_REPLACED_KEY: Final = ""
+"""The temporary key of a fault that is being replaced, while its successor starts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,20 +59,11 @@ class PulseSchedule:
         return now - elapsed, elapsed
 
 
-_MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
-
-
 def pulse_schedule(pulse: Pulse | None, injected_at: float) -> PulseSchedule | None:
     """Return the schedule of a fault that was injected at `injected_at`, or None if it has no pulse."""
     if pulse is None:
         return None
     return PulseSchedule(injected_at + pulse.initial_delay_seconds, pulse.active_seconds, pulse.dormant_seconds)
-
-
-_MAX_ENDED_KEYS: Final = 10_000  # A late request cannot inject one of these ended faults again.
-
-_REPLACED_KEY: Final = ""
-"""The temporary key of a fault that is being replaced, while its successor starts."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,11 @@ _ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, er
 _LISTEN_RETRY_SECONDS: Final = 0.5
 """The pause before listening again, after another process took the port or file descriptors ran out."""
 
+_ARRIVAL_HISTORY_SECONDS: Final = 10  # The average covers services that get only one client every few seconds.
+_SNMP_PATH: Final = Path("/proc/net/snmp")
+_ROUNDING_TOLERANCE: Final = 1e-9  # Fractions that add up to a whole client must count as one.
+
+
 log = logging.getLogger("raftchaos.proxy")
 
 
@@ -249,11 +254,6 @@ class ProxyListener:
                 await asyncio.sleep(_LISTEN_RETRY_SECONDS)
         if not self._should_listen:
             self._stop_listening()
-
-
-_ARRIVAL_HISTORY_SECONDS: Final = 10  # The average covers services that get only one client every few seconds.
-_SNMP_PATH: Final = Path("/proc/net/snmp")
-_ROUNDING_TOLERANCE: Final = 1e-9  # Fractions that add up to a whole client must count as one.
 
 
 class TcpResetCounter:

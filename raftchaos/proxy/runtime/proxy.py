@@ -88,6 +88,8 @@ class ProxyServer:
         host, port, https = parse_service(spec.upstream)
         self._service_address = host, port
         self.upstream = None if spec.through else (host, port)
+        """The address to connect to, or None if the proxy is transparent or is a spare port without a server."""
+        # A spare port of a cluster has a number. Its upstream is announced by a server, and so must be checked.
         self._check_addresses: AddressCheck | None = (
             partial(cluster.check_addresses, host) if cluster and spec.number else None
         )
@@ -192,7 +194,7 @@ class ProxyServer:
                 connection.abort()
 
     def _update_listener(self) -> None:
-        """Set the mode of the listener. The port closes once each fault that refuses all clients has met one."""
+        """Set the mode of the listener. The port closes once each fault that refuses all clients has reset one."""
         refusing = self._refusing_faults()
         self._is_port_closed = bool(refusing) and all(fault.may_close_port for fault in refusing)
         on_pending: Callable[[], None] | None

@@ -31,6 +31,8 @@ _SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _SMALL_READ_BYTES = limits.SPLICE_TRIGGER_BYTES // 8
 _MAX_CONSECUTIVE_SMALL_READS = 16  # After this many small reads, the transfer no longer counts as bulk.
 
+_PAUSED_WHILE_SPLICED: Final = 32  # This bit is the reason to pause reading from a socket that is being spliced.
+
 
 class SpliceOwner(Protocol):
     """The interface that a splice needs from its connection."""
@@ -184,9 +186,6 @@ class Splice:
             self._owner.stop_splice(self._direction, broken_direction=1 - self._direction)
             return False
         return True
-
-
-_PAUSED_WHILE_SPLICED: Final = 32  # This bit is the reason to pause reading from a socket that is being spliced.
 
 
 class ConnectionSplicer:

@@ -44,7 +44,7 @@ async def connect_by_name(
 
     Raises:
         OSError: The name cannot be resolved, `check` forbids it, or no address is reachable.
-        TimeoutError: All attempts together took longer than `limits.PROXY_CONNECT`.
+        TimeoutError: All attempts together took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
     async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
         addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -88,7 +88,7 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
 
     Raises:
         OSError: The destination is unreachable, or the client connected to the proxy's own port.
-        TimeoutError: Connecting took longer than `limits.PROXY_CONNECT`.
+        TimeoutError: Connecting took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
     destination = _destination_before_nat(client) if outgoing else client.getsockname()
     if destination[1] != port:  # The proxy would connect to itself in an endless loop.
@@ -140,8 +140,8 @@ async def connect(
 ) -> None:
     """Connect to the first address that answers, or raise OSError.
 
-    The next address is tried when one refuses, or after `limits.PROXY_NEXT_ADDRESS` without an answer (RFC 8305). `tls`
-    holds keyword arguments for `loop.create_connection`.
+    The next address is tried when one refuses, or after `limits.HAPPY_EYEBALLS_DELAY` without an answer (RFC 8305).
+    `tls` holds keyword arguments for `loop.create_connection`.
     """
     loop = asyncio.get_running_loop()
     if len(addresses) == 1:

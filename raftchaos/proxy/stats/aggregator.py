@@ -45,7 +45,7 @@ class TrafficAggregator:
         self._fault_types: dict[str, str] = {}
         self.traffic = TrafficTotals()
         """The totals of all buckets so far."""
-        # This has the endpoints with their own entry in `traffic.affected`.
+        # For each endpoint with its own entry in `traffic.affected`, the last second in which a fault affected it.
         self._last_touched_at: dict[str, int] = {}
         self._operation_last_seen_at: dict[tuple[str, str], int] = {}  # The key is the proxy and the operation's name.
 
@@ -118,8 +118,8 @@ class TrafficAggregator:
         protocols = {"http": (requests - calls, errors - failed_calls), "http2": (calls, failed_calls)}
         for protocol, outcomes in counts.opaque.items():
             exchanges, failures, opaque_latencies = _summarize(outcomes)
-            requests = requests + exchanges
-            errors = errors + failures
+            requests += exchanges
+            errors += failures
             latencies.merge(opaque_latencies)
             protocols[protocol] = (exchanges, failures)
         for protocol, (events, failures) in protocols.items():
@@ -130,7 +130,7 @@ class TrafficAggregator:
             _add_count(bucket, "protocol", protocol, count)
         if requests or waited:
             totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(waited))
-            if len(bucket.proxies) < limits.MAX_PROXIES:  # some may have been removed in this second
+            if len(bucket.proxies) < limits.MAX_PROXIES:  # The counts may include proxies that were just removed.
                 bucket.proxies[name] = totals
             bucket.waiting = bucket.waiting.plus(totals.waiting)
         free_slots = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)

@@ -32,8 +32,8 @@ class CommandTimer:
         """Record a request from the client.
 
         `name` must not contain any values from the request. An empty name marks a request that gets a response but is
-        not counted. Beyond `limits.PROXY_PIPELINE` pending requests, new ones are merged into the last entry: they
-        share its time, and the entry loses its name if theirs differs.
+        not counted. Beyond `limits.MAX_PIPELINED_REQUESTS` pending requests, new ones are merged into the last entry:
+        they share its time, and the entry loses its name if theirs differs.
         """
         if len(self.pending) < limits.MAX_PIPELINED_REQUESTS:
             self.pending.append((name, self.now, 1))

@@ -37,7 +37,8 @@ OutcomeCounts = defaultdict[int, int]
 
 _MAX_ENDPOINTS_PER_SECOND: Final = 1_000  # The busiest endpoints are chosen among these.
 _MAX_CACHED_TARGETS: Final = 10_000  # The cache maps request targets to endpoints for one second.
-# The methods below inline `bucket_index`, for seconds instead of milliseconds.
+# For speed, the methods below inline `bucket_index`, for seconds instead of milliseconds. They call it only for
+# latencies below a microsecond or above a million seconds.
 _BUCKET_OFFSET: Final = -log(MIN_VALUE / 1e3) * INDEX_SCALE
 _MIN_FAILURE_STATUS: Final = 500
 _UNKNOWN_REQUEST: Final = RequestHead("", b"", "1.1", (), False, False, True, 0)
@@ -73,6 +74,7 @@ class SecondCounters:
         self.touched: defaultdict[str, int] = defaultdict(int)
         """The number of requests that a fault affected, by endpoint."""
         self.samples: list[dict[str, Any]] = []
+        """Example requests: the first one for each target."""
 
     def record_request(self, head: RequestHead, status: int, seconds: float) -> None:
         """Record a finished request. `status` is 0 if the connection broke before the response."""

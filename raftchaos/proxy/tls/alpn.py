@@ -61,9 +61,8 @@ class _AlpnDispatcher(asyncio.Protocol):
         self.accepted = True
         protocol = self._make_endpoint()
         if selected_protocol == "h2":
-            from raftchaos.proxy.protocols.http2.bridge import (
-                Http2Bridge,  # Imported lazily, because few servers need it.
-            )
+            # The bridge is imported lazily, because few servers need it.
+            from raftchaos.proxy.protocols.http2.bridge import Http2Bridge
 
             protocol = Http2Bridge(protocol, cast(asyncio.Transport, transport))
         transport.set_protocol(protocol)

@@ -1,6 +1,6 @@
 """Detection of clients that reject the proxy's certificate, typically because they pin the server's.
 
-The connections of such a client are passed through without decryption for `limits.PROXY_PINNED` seconds.
+The connections of such a client are passed through without decryption for `limits.TLS_PASSTHROUGH_SECONDS` seconds.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ T = TypeVar("T")
 
 
 class PinningDetector:
-    """Remembers which clients accepted the certificate and which rejected it, up to `limits.PROXY_CALLERS` of each.
+    """Remembers which clients accepted the certificate and which rejected it.
 
-    Times are seconds on any one clock.
+    It keeps up to `limits.MAX_TLS_CLIENT_KINDS` of each. Times are seconds on any one clock.
     """
 
     def __init__(self) -> None:

@@ -1,9 +1,10 @@
-"""Parsing of the TLS ClientHello, for its server name (SNI) and a fingerprint of the client.
+"""Reads the TLS ClientHello, and relays the connections that must not be decrypted.
 
-The ClientHello is the first message of a handshake and is not encrypted (RFC 8446, 4.1.2, and RFC 6066, 3).
+The ClientHello is the first message of a handshake and is not encrypted (RFC 8446, 4.1.2, and RFC 6066, 3). It provides
+the server name (SNI) and a fingerprint of the client, from which the proxy decides whether to terminate TLS.
 
-`PassthroughRelay` forwards the connections that must not be decrypted, such as a pod's calls to other hosts and
-those of clients that reject the proxy's certificate.
+`PassthroughRelay` forwards the connections for which it does not, such as a pod's calls to other hosts and those of
+clients that reject the proxy's certificate.
 """
 
 from __future__ import annotations
@@ -40,6 +41,13 @@ _UNSTABLE_IDS: Final = frozenset({21, 35, 41, 42, *range(0x0A0A, 0x10000, 0x1010
 These are the extensions for padding and session resumption, and the GREASE values (RFC 8701), which also appear among
 the cipher suites.
 """
+
+_CLIENT_HELLO_TIMEOUT_SECONDS: Final = 1.0  # After this time, the client is assumed to send no server name.
+_PEEK_INTERVAL_SECONDS: Final = 0.01  # Applies to a ClientHello that arrives in several parts.
+_READ_BYTES: Final = 64 * 1024
+
+UpstreamConnector = Callable[[], Awaitable[socket.socket]]
+"""Connects to the upstream server, or raises OSError."""
 
 
 class ClientHello(NamedTuple):
@@ -105,14 +113,6 @@ def _parse_hello_body(body: bytes) -> ClientHello:
 
 def _read_uint16(data: bytes, offset: int) -> int:
     return int.from_bytes(data[offset : offset + 2])
-
-
-_CLIENT_HELLO_TIMEOUT_SECONDS: Final = 1.0  # After this time, the client is assumed to send no server name.
-_PEEK_INTERVAL_SECONDS: Final = 0.01  # Applies to a ClientHello that arrives in several parts.
-_READ_BYTES: Final = 64 * 1024
-
-UpstreamConnector = Callable[[], Awaitable[socket.socket]]
-"""Connects to the upstream server, or raises OSError."""
 
 
 async def peek_client_hello(client: socket.socket) -> ClientHello:

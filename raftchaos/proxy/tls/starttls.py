@@ -43,7 +43,7 @@ class StartTlsSession:
 
         Args:
             context: The server context with which to terminate TLS, or None to refuse TLS.
-            add_protocol_note: Called with the protocol's name and either `tls_ended` or `tls_refused`.
+            add_protocol_note: Called with the protocol's name and the effect counter `tls_ended` or `tls_refused`.
         """
         self._context = context
         self._add_protocol_note = add_protocol_note

@@ -44,8 +44,8 @@ class Http1Filter(Http1Tracker):
         "request_toxics",
     )
 
-    def __init__(self, stats: ProxyCounters, pipes: Pipeline, changed: Callable[[], None]) -> None:
-        super().__init__(stats, pipes, changed)
+    def __init__(self, stats: ProxyCounters, pipeline: Pipeline, notify_engine: Callable[[], None]) -> None:
+        super().__init__(stats, pipeline, notify_engine)
         self._response_toxics: list[Toxic] = []
         self._has_byte_toxic = False  # Such a toxic affects all data on the connection.
         self._client_close_pending = False  # Whether the client closed its direction while requests were still paused.
@@ -107,7 +107,7 @@ class Http1Filter(Http1Tracker):
             exchange = self._exchanges[0] if self._exchanges else None
         already_sent = self._flushed_bytes[direction]
         self._flushed_bytes[direction] = len(buffer)
-        self._pipes.emit(direction, exchange, buffer[already_sent:], now, out)
+        self._pipeline.emit(direction, exchange, buffer[already_sent:], now, out)
 
     # ---- Data from the client
 
@@ -124,7 +124,7 @@ class Http1Filter(Http1Tracker):
             return
         if exchange is not None:
             self._start_exchange(exchange, now)
-            self._pipes.emit(UPSTREAM, exchange, data, now, out)
+            self._pipeline.emit(UPSTREAM, exchange, data, now, out)
             return
         for fragment in self._requests.feed(data):
             self._on_request_fragment(fragment, now, out)
@@ -168,7 +168,7 @@ class Http1Filter(Http1Tracker):
         if self.close_mode is not None:
             return
         if exchange is None or exchange.local_reply is None:
-            self._pipes.emit(UPSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
+            self._pipeline.emit(UPSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
         else:
             self.send_due(now, out)
 
@@ -221,26 +221,26 @@ class Http1Filter(Http1Tracker):
             self._filter.send_due(now, out)
             self.pending_replies = self._filter.delayed_count
         exchanges = self._exchanges
-        pipes = self._pipes
+        pipeline = self._pipeline
         while exchanges and exchanges[0].local_reply is not None and not self.closing:
             exchange = exchanges[0]
-            if pipes.input_ended[DOWNSTREAM]:
+            if pipeline.input_ended[DOWNSTREAM]:
                 return
             if not exchange.request_complete:
                 if exchange.head.expect_continue and not exchange.continue_sent:
                     exchange.continue_sent = True
-                    pipes.emit(DOWNSTREAM, exchange, _CONTINUE_RESPONSE, now, out)
+                    pipeline.emit(DOWNSTREAM, exchange, _CONTINUE_RESPONSE, now, out)
                 return
             if exchange.local_reply_at > now:
                 return
             exchanges.popleft()
             self.pending_replies -= 1
             reply = exchange.local_reply or b""
-            pipes.emit(DOWNSTREAM, exchange, reply, now, out)
+            pipeline.emit(DOWNSTREAM, exchange, reply, now, out)
             exchange.status = int(reply[_STATUS_CODE] or 0)
             self.delivering.append(exchange)
             if not exchange.head.keep_alive:
-                pipes.input_ended[DOWNSTREAM] = True
+                pipeline.input_ended[DOWNSTREAM] = True
                 self.closing = True
         if self.pending_server_close is not None and not self._has_reply_pending():
             self.close_mode = self.pending_server_close
@@ -258,7 +258,7 @@ class Http1Filter(Http1Tracker):
         if self._filter is not None:
             return self._filter.next_deadline()
         exchanges = self._exchanges
-        if not self._has_reply_pending() or not exchanges[0].request_complete or self._pipes.input_ended[DOWNSTREAM]:
+        if not self._has_reply_pending() or not exchanges[0].request_complete or self._pipeline.input_ended[DOWNSTREAM]:
             return NEVER
         return exchanges[0].local_reply_at
 
@@ -291,7 +291,7 @@ class Http1Filter(Http1Tracker):
             if self._responses.read_single(data):
                 if exchange.observer is not None:
                     exchange.observer.on_response_data(exchange, data)
-                self._pipes.emit(DOWNSTREAM, exchange, data, now, out)
+                self._pipeline.emit(DOWNSTREAM, exchange, data, now, out)
                 if self._responses.body is None:
                     self._finish_response(now, out)
                 return
@@ -321,7 +321,7 @@ class Http1Filter(Http1Tracker):
                 self.close_mode = editor.close_mode
             if exchange.observer is not None:
                 exchange.observer.on_response_data(exchange, data)
-        self._pipes.emit(DOWNSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
+        self._pipeline.emit(DOWNSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
         if self.close_mode is not None:
             return
         if fragment.end:
@@ -347,7 +347,7 @@ class Http1Filter(Http1Tracker):
         self.on_client_data(b"", now, out)
         if self._client_close_pending and not self._requests.paused:
             self._flush_partial(UPSTREAM, now, out)
-            self._pipes.input_ended[UPSTREAM] = True
+            self._pipeline.input_ended[UPSTREAM] = True
 
     # ---- Other protocols
 
@@ -360,9 +360,9 @@ class Http1Filter(Http1Tracker):
         self._observe_non_http(direction, data[:already_sent], now)
         protocol_filter = self._filter
         if protocol_filter is None:
-            if direction == UPSTREAM and self._pipes.opaque_tracker is not None:
-                self._pipes.opaque_tracker.on_client_data(data[already_sent:], now)
-            self._pipes.emit(direction, None, data[already_sent:], now, out)
+            if direction == UPSTREAM and self._pipeline.opaque_timer is not None:
+                self._pipeline.opaque_timer.on_client_data(data[already_sent:], now)
+            self._pipeline.emit(direction, None, data[already_sent:], now, out)
             return
         protocol_filter.on_data(direction, data[already_sent:], now, out)
         self.pending_replies = protocol_filter.delayed_count
@@ -414,7 +414,7 @@ class Http1Filter(Http1Tracker):
 
     def record_delivered(self, now: float) -> None:
         """Record the exchanges whose responses have been sent to the client completely."""
-        oldest_queued = self._pipes.oldest_queued_exchange(DOWNSTREAM)
+        oldest_queued = self._pipeline.oldest_queued_exchange(DOWNSTREAM)
         while self.delivering and (oldest_queued is None or oldest_queued.number > self.delivering[0].number):
             exchange = self.delivering.popleft()
             self._record_outcome(exchange, exchange.status, now - exchange.started_at)
@@ -431,8 +431,8 @@ class Http1Filter(Http1Tracker):
             self._record_incomplete(exchange)
             self._count_touched(exchange)
         self.delivering.clear()
-        if self._pipes.opaque_tracker is not None:
-            self._pipes.opaque_tracker.abandon_request()
+        if self._pipeline.opaque_timer is not None:
+            self._pipeline.opaque_timer.abandon_request()
         self._notify_engine = _do_nothing
         if self._filter is not None:
             self._filter.on_close()

@@ -37,7 +37,7 @@ BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION_PREFIX: Final = b"HTTP/1."
 UNFOLLOWED_OTHER: Final = "unfollowed_other"
-"""The name of the counter for requests that are not parsed because they follow data that is not HTTP."""
+"""The name of the effect counter for requests that are not parsed because they follow data that is not HTTP."""
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 
 

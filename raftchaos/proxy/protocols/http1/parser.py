@@ -7,6 +7,9 @@ The parser rejects any head whose framing two implementations could interpret di
 9112, 11.2). Such a connection is relayed unchanged, because what the proxy takes for a complete request might be only
 part of one for the server.
 
+A message is *simple* if it has at most one Content-Length and no other field that affects framing, expectations or
+upgrades. Nearly all messages are, and one regular expression recognizes them.
+
 The `Body` classes find the end of a message body (RFC 9112, 6 and 7.1).
 """
 
@@ -52,7 +55,7 @@ _EXPECT_CONTINUE: Final = re.compile(rb"\nexpect:[ \t]*100-continue", re.I)
 # possessively, so that a failed match costs no more than a successful one. The outer loop avoids `*+`, because Python
 # 3.11 loses its position in a possessive group.
 _ORDINARY_FIELDS: Final = rb"(?:(?![CETUcetu](?i:ontent.?l|rans|xpect|pgrade:))[A-Za-z][ -~]*+\r\n)*"
-# A simple message has only ordinary fields and at most one Content-Length. Nearly all messages are simple.
+# A simple message has only ordinary fields and at most one Content-Length.
 _SIMPLE_HEADER_SECTION: Final = (
     _ORDINARY_FIELDS + rb"(?:[Cc]ontent-[Ll]ength: ([0-9]{1,15})\r\n" + _ORDINARY_FIELDS + rb")?\r\n"
 )
@@ -69,6 +72,11 @@ _KNOWN_METHODS: Final = (
     b"REPORT MKACTIVITY CHECKOUT MERGE NOTIFY SUBSCRIBE UNSUBSCRIBE PURGE LINK UNLINK BIND REBIND UNBIND ACL QUERY "
     b"LIST BAN"
 ).split()
+
+_MAX_CHUNK_LINE_BYTES: Final = 4 * 1024
+_MAX_CHUNK_SIZE_DIGITS: Final = 15
+_HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
+
 
 HeaderFields = tuple[tuple[bytes, bytes], ...]
 
@@ -330,11 +338,6 @@ def certainly_begins_request(prefix: bytes) -> bool:
     if space:
         return b"\n" in prefix or method in _KNOWN_METHODS or rest[:1] in (b"/", b"*")
     return any(known_method.startswith(method) for known_method in _KNOWN_METHODS)
-
-
-_MAX_CHUNK_LINE_BYTES: Final = 4 * 1024
-_MAX_CHUNK_SIZE_DIGITS: Final = 15
-_HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
 
 
 class Body(Protocol):

@@ -53,7 +53,7 @@ class Http1Tracker:
         "_flushed_bytes",
         "_last_upload_poll",
         "_notify_engine",
-        "_pipes",
+        "_pipeline",
         "_progress_at_last_poll",
         "_protocol_notes",
         "_requests",
@@ -69,12 +69,12 @@ class Http1Tracker:
         "unparsed_counter",
     )
 
-    def __init__(self, stats: ProxyCounters, pipes: Pipeline, notify_engine: Callable[[], None]) -> None:
+    def __init__(self, stats: ProxyCounters, pipeline: Pipeline, notify_engine: Callable[[], None]) -> None:
         """Create a tracker that calls `notify_engine` when it encounters something that the engine must handle."""
         self._stats = stats
-        self._pipes = pipes
+        self._pipeline = pipeline
         self._notify_engine = notify_engine
-        self._exchanges: deque[Exchange] = deque()  # Those without a complete response, oldest first.
+        self._exchanges: deque[Exchange] = deque()  # The exchanges without a complete response, oldest first.
         self._requests = RequestReader()
         self._responses = ResponseReader(self._exchanges)
         self._flushed_bytes = [0, 0]  # For each direction, how much of the reader's buffer was already relayed.
@@ -219,8 +219,8 @@ class Http1Tracker:
 
     def on_skipped(self, direction: int, count: int) -> None:
         """Record that `count` bytes have bypassed the tracker."""
-        if direction == UPSTREAM and self._pipes.opaque_tracker is not None:
-            self._pipes.opaque_tracker.on_spliced()
+        if direction == UPSTREAM and self._pipeline.opaque_timer is not None:
+            self._pipeline.opaque_timer.on_spliced()
         if self._filter is not None:
             self._filter.on_skipped(direction, count)
             return
@@ -248,7 +248,7 @@ class Http1Tracker:
 
     def is_opaque(self) -> bool:
         """Return whether the connection is no longer parsed, so that at most its exchanges are timed."""
-        timer = self._pipes.opaque_tracker
+        timer = self._pipeline.opaque_timer
         return (
             bool(self.non_http_counter)
             and self._filter is None
@@ -303,16 +303,15 @@ class Http1Tracker:
                 `just_sent_request`). It may still be reading, so its requests count as failed only if nothing changes
                 before the next poll.
         """
-        timer = self._pipes.opaque_tracker
+        timer = self._pipeline.opaque_timer
         if (
             timer is not None
             and not self.non_http_counter
             and (self._requests.count or not self._stats.current_second.service_speaks_first)
         ):
-            self._stats.current_second.service_speaks_first = (
-                False  # The server used to speak first, but now serves HTTP.
-            )
-            timer = self._pipes.opaque_tracker = None
+            # The server used to speak first, but now serves HTTP.
+            self._stats.current_second.service_speaks_first = False
+            timer = self._pipeline.opaque_timer = None
         if timer is not None:
             return timer.poll(now, client_closed=client_closed)
         exchanges = self.delivering or self._exchanges
@@ -361,9 +360,9 @@ class Http1Tracker:
             self._filter.observe(direction, data, now)
             self._drop_failed_filter()
         elif direction == DOWNSTREAM:
-            self._pipes.record_response_data(data, now)
-        elif self._pipes.opaque_tracker is not None:
-            self._pipes.opaque_tracker.on_client_data(data, now)
+            self._pipeline.record_response_data(data, now)
+        elif self._pipeline.opaque_timer is not None:
+            self._pipeline.opaque_timer.on_client_data(data, now)
 
     def _drop_failed_filter(self) -> None:
         """Remove the protocol filter if it can no longer parse the connection, which then becomes opaque."""
@@ -375,10 +374,10 @@ class Http1Tracker:
     def _switch_protocols(self, fragment: MessageFragment) -> bytes:
         """Handle an accepted upgrade or CONNECT, and return the bytes that the client has sent in the new protocol."""
         client_data = self._stop_parsing_http(DOWNSTREAM, b"")
-        self._pipes.opaque_tracker = None
+        self._pipeline.opaque_timer = None
         if fragment.exchange is not None and is_websocket_upgrade(fragment.exchange):
             self.non_http_counter = "skipped_websock"
-            self._filter = WebSocketFilter(fragment.exchange, self._pipes)
+            self._filter = WebSocketFilter(fragment.exchange, self._pipeline)
             self._stats.current_second.record_upgrade("websocket")
         return client_data
 
@@ -394,23 +393,23 @@ class Http1Tracker:
         self.non_http_counter = SKIPPED_NOT_HTTP
         if before_first_request:
             self.non_http_counter, self._filter = detect_protocol(
-                direction, data, client_data, self._pipes, self._stats
+                direction, data, client_data, self._pipeline, self._stats
             )
         if self.non_http_counter == SKIPPED_NOT_HTTP:
             self.unparsed_counter = self._requests.unparsable_counter or (
                 "" if before_first_request else self._responses.unparsable_counter
             )
-        if self._pipes.command_timer is not None:
-            self._pipes.command_timer.counts = self._stats.current_second
+        if self._pipeline.command_timer is not None:
+            self._pipeline.command_timer.counts = self._stats.current_second
         self._requests.unparsable = self._responses.unparsable = True
         self._requests.paused = False
         self._requests.buffer = self._responses.buffer = b""
         self._flushed_bytes = [0, 0]
         self._exchanges.clear()
         if isinstance(self._filter, Http2Filter):
-            self._pipes.opaque_tracker = None
-        elif self._pipes.opaque_tracker is None:
-            self._pipes.opaque_tracker = timer = OpaqueExchangeTimer(
+            self._pipeline.opaque_timer = None
+        elif self._pipeline.opaque_timer is None:
+            self._pipeline.opaque_timer = timer = OpaqueExchangeTimer(
                 self._stats.current_second, tls=self.non_http_counter == SKIPPED_TLS
             )
             self._stats.current_second.service_speaks_first |= (

@@ -36,7 +36,7 @@ class Http2Filter(ProtocolFilter):
         "_last_stream_id",
         "_modified",
         "_now",
-        "_pipes",
+        "_pipeline",
         "_stream_count",
         "_streams",
         "_toxics",
@@ -45,9 +45,9 @@ class Http2Filter(ProtocolFilter):
         "unparsable",
     )
 
-    def __init__(self, pipes: Pipeline, stats: ProxyCounters) -> None:
+    def __init__(self, pipeline: Pipeline, stats: ProxyCounters) -> None:
         """Create a filter that records each stream's duration and equivalent HTTP status in `stats`."""
-        self._pipes = pipes
+        self._pipeline = pipeline
         self.stats = stats
         self._now = 0.0
         self._directions = (http2_codec.DirectionState(http2_codec.PREFACE), http2_codec.DirectionState(b""))
@@ -166,7 +166,7 @@ class Http2Filter(ProtocolFilter):
         self._emit_output(now, out)
         if not self._toxics and not self._modified:
             for direction in DIRECTIONS:
-                self._pipes.emit(direction, None, self._take_partial_frame(direction), now, out)
+                self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
     @staticmethod
     def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, fresh: bool) -> None:
@@ -183,7 +183,7 @@ class Http2Filter(ProtocolFilter):
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
         if not self._toxics and not self._modified:
             self.observe(direction, data, now)
-            self._pipes.emit(direction, None, data, now, out)
+            self._pipeline.emit(direction, None, data, now, out)
             return
         self._now = now
         state = self._directions[direction]
@@ -378,7 +378,7 @@ class Http2Filter(ProtocolFilter):
             due_time = action.due_time(direction, message_index, now)
         queue = stream.delay_queues[direction]
         if queue is None:
-            queue = stream.delay_queues[direction] = DelayQueue(self._pipes.budget)
+            queue = stream.delay_queues[direction] = DelayQueue(self._pipeline.budget)
         queue.push(due_time, data)
         heapq.heappush(self._deadlines, (queue.chunks[-1][0], stream.stream_id, direction))
         self._delayed_bytes[direction] += len(data)
@@ -415,7 +415,8 @@ class Http2Filter(ProtocolFilter):
     def is_full(self, direction: int) -> bool:
         delayed_bytes = self._delayed_bytes[direction]
         return delayed_bytes > limits.PROXY_BUFFER_BYTES and (
-            delayed_bytes > limits.MAX_DELAYED_BYTES or self._pipes.budget.queued_bytes > limits.MAX_TOTAL_DELAYED_BYTES
+            delayed_bytes > limits.MAX_DELAYED_BYTES
+            or self._pipeline.budget.queued_bytes > limits.MAX_TOTAL_DELAYED_BYTES
         )
 
     def waiting_since(self, *, client_closed: bool) -> float:
@@ -450,7 +451,7 @@ class Http2Filter(ProtocolFilter):
                 self._release_due_frames(stream, direction, NEVER)
         self._emit_output(now, out)
         if not self._modified:
-            self._pipes.emit(direction, None, self._take_partial_frame(direction), now, out)
+            self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
     def _take_partial_frame(self, direction: int) -> bytes:
         """Return the unsent bytes of an incomplete frame, and mark them as relayed."""
@@ -462,7 +463,7 @@ class Http2Filter(ProtocolFilter):
 
     def _emit_output(self, now: float, out: list[Command]) -> None:
         for direction, state in enumerate(self._directions):
-            self._pipes.emit(direction, None, state.take_output(), now, out)
+            self._pipeline.emit(direction, None, state.take_output(), now, out)
 
 
 def _delays_direction(action: StreamAction, direction: int) -> bool:

@@ -39,7 +39,7 @@ It consists of the field count 1, the tag 0, the field's size (captured), the nu
 ID and host length.
 """
 _UNKNOWN_TAG: Final = b"\x7f"  # Clients ignore a field with this tag.
-_MAX_PENDING_RESPONSES_FACTOR: Final = 16  # Parsing stops beyond this multiple of `limits.PROXY_PIPELINE`.
+_MAX_PENDING_RESPONSES_FACTOR: Final = 16  # Parsing stops beyond this multiple of `limits.MAX_PIPELINED_REQUESTS`.
 _NO_VERSION: Final = 99  # Higher than any real version.
 
 

@@ -26,7 +26,10 @@ _MAX_TOPIC_NAMES: Final = 10_000
 _MAX_TOPIC_NAME_BYTES: Final = 249
 _FIRST_METADATA_VERSION_WITH_IDS: Final = 10
 _MAX_PENDING_RESPONSES_FACTOR: Final = 32
-"""The multiple of `limits.PROXY_PIPELINE` at which parsing stops. One read cannot add that many before the pause."""
+"""The multiple of `limits.MAX_PIPELINED_REQUESTS` at which parsing stops.
+
+One read cannot add that many requests before reading pauses.
+"""
 
 TOPIC_NAMES: Final[dict[int, bytes]] = {}
 """Topic names by topic ID, for the newer requests that carry only IDs.
@@ -112,9 +115,9 @@ class KafkaFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "kafka"
 
-    def __init__(self, pipes: Pipeline) -> None:
+    def __init__(self, pipeline: Pipeline) -> None:
         self._request_frames = FrameSplitter(self._request_bytes_needed)
-        super().__init__(pipes, _RequestParser(self._request_frames))
+        super().__init__(pipeline, _RequestParser(self._request_frames))
         self._response_frames = FrameSplitter(self._response_bytes_needed)
         self._pending: deque[_PendingResponse] = deque()
         self._changed_request_bytes = 0  # The sum of `request_size` over all pending responses.
@@ -232,7 +235,7 @@ class KafkaFilter(RequestResponseFilter):
     # ---- Responses
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
-        self.pipes.emit(DOWNSTREAM, None, self._take_local_responses(now), now, out)
+        self.pipeline.emit(DOWNSTREAM, None, self._take_local_responses(now), now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
         return (

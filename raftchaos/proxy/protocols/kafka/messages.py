@@ -77,6 +77,7 @@ _BROKER: Final = F("node", 4), F("host", STRING), F("port", 4)
 ENDPOINTS: Final = (F("brokers", (*_BROKER, _nullable_string("rack"))),)
 """The tagged field at the end of Produce and Fetch responses that lists the addresses of new leaders (KIP-951)."""
 ACKS: Final = _nullable_string("transaction", 3), F("acks", 2)
+"""The leading fields of a Produce request, which tell whether the broker responds."""
 
 PRODUCE: Final = Api(
     name="Produce",
@@ -368,6 +369,9 @@ _NO_OFFSETS: Final = b"\xff" * 16
 _BENIGN_ERROR_CODES: Final = (0, 35, 79)
 """NONE, and the errors that are a normal step of a handshake: UNSUPPORTED_VERSION and MEMBER_ID_REQUIRED."""
 
+_ACKED_PRODUCE_PREFIXES: Final = [(prefix + b"\xff\xff", prefix + b"\0\1") for prefix in (b"", b"\xff\xff", b"\0\0")]
+"""The prefixes for versions without a transactional ID, with a null one, and with a compact null after empty tags."""
+
 
 class DecodedMessage(NamedTuple):
     """Fields that were decoded from a frame or from its first part, and can be changed and encoded again."""
@@ -506,7 +510,3 @@ def _acked_produce_prefixes(version: int) -> tuple[bytes, bytes]:
     if version >= PRODUCE.first_flexible_version:
         return _ACKED_PRODUCE_PREFIXES[2]
     return _ACKED_PRODUCE_PREFIXES[1 if version >= 3 else 0]
-
-
-_ACKED_PRODUCE_PREFIXES: Final = [(prefix + b"\xff\xff", prefix + b"\0\1") for prefix in (b"", b"\xff\xff", b"\0\0")]
-"""The prefixes for versions without a transactional ID, with a null one, and with a compact null after empty tags."""

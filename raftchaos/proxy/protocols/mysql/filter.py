@@ -91,9 +91,9 @@ class MySqlFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "mysql"
 
-    def __init__(self, pipes: Pipeline) -> None:
+    def __init__(self, pipeline: Pipeline) -> None:
         self._packet_reader = PacketReader()
-        super().__init__(pipes, self._packet_reader)
+        super().__init__(pipeline, self._packet_reader)
         self._handshake_response_seen = False
         self._awaits_login_result = False
         self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
@@ -178,7 +178,7 @@ class MySqlFilter(RequestResponseFilter):
             self._replacement_response = error
             return _ROLLBACK_PACKET
         self.command_timer.on_response(failed=True)
-        self.pipes.emit(DOWNSTREAM, None, error, now, out)
+        self.pipeline.emit(DOWNSTREAM, None, error, now, out)
         return b""
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:

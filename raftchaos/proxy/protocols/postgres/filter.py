@@ -63,9 +63,9 @@ class PostgresFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "postgresql"
 
-    def __init__(self, pipes: Pipeline) -> None:
+    def __init__(self, pipeline: Pipeline) -> None:
         self._frontend_reader = FrontendReader()
-        super().__init__(pipes, self._frontend_reader)
+        super().__init__(pipeline, self._frontend_reader)
         self._backend_reader: BackendReader | None = None  # None while the server's messages are not parsed.
         self._server_tail = b""  # The last few bytes from the server.
         self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
@@ -120,7 +120,7 @@ class PostgresFilter(RequestResponseFilter):
         """Start or stop parsing the server's messages, and relay any bytes that were buffered."""
         buffered = b"" if self._backend_reader is None else self._backend_reader.buffer
         self._backend_reader = BackendReader() if enabled else None
-        self.pipes.emit(DOWNSTREAM, None, buffered, now, out)
+        self.pipeline.emit(DOWNSTREAM, None, buffered, now, out)
 
     # ---- Tracking
 
@@ -143,7 +143,7 @@ class PostgresFilter(RequestResponseFilter):
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
         if len(self.command_timer.pending) > 1:  # In a pipeline, responses can end anywhere in the data.
             *responses, remainder = (previous_tail + data).split(postgres_codec.READY_FOR_QUERY_HEADER)
-            # Already counted with the previous read.
+            # A response that ended within the previous read has already been counted.
             del responses[: previous_tail[:-1].count(postgres_codec.READY_FOR_QUERY_HEADER)]
             if responses and not remainder:  # The status byte of the last ReadyForQuery is missing.
                 remainder = responses.pop()
@@ -221,10 +221,10 @@ class PostgresFilter(RequestResponseFilter):
         if (
             self._backend_reader is None
             or self._skipping_until_sync
-            or len(self._errors_by_marker)
-            >= limits.MAX_PIPELINED_REQUESTS  # Skipped statements never return their marker.
+            # Skipped statements never return their marker, so the number of markers needs a limit.
+            or len(self._errors_by_marker) >= limits.MAX_PIPELINED_REQUESTS
             or not sql
-            # Unlike a failed COMMIT, this would leave the transaction open.
+            # Failing the Bind of a COMMIT would leave the transaction open, unlike a real failed COMMIT.
             or (request.kind == b"B" and statement_name(sql) == "commit")
             or (error := self.injected_error(PostgresRequest(sql.decode(errors="replace")))) is None
         ):
@@ -282,7 +282,7 @@ class PostgresFilter(RequestResponseFilter):
             and self._reported_standby != self._should_report_standby()
         ):
             self._forward_replacing_errors(self._backend_reader, data[:-_READY_FOR_QUERY_BYTES], now, out)
-            self.pipes.emit(
+            self.pipeline.emit(
                 DOWNSTREAM, None, self._toggle_standby() if self._backend_reader.at_message_boundary else b"", now, out
             )
             data = data[-_READY_FOR_QUERY_BYTES:]
@@ -306,6 +306,6 @@ class PostgresFilter(RequestResponseFilter):
 
     def _send_error(self, error: bytes, now: float, out: list[Command]) -> None:
         """Send an error to the client, and close the connection if the error is fatal."""
-        self.pipes.emit(DOWNSTREAM, None, error, now, out)
+        self.pipeline.emit(DOWNSTREAM, None, error, now, out)
         if _FATAL_SEVERITY in error:
             self.close_mode = CloseMode.CLOSE

@@ -69,10 +69,10 @@ class RedisFilter(RequestResponseFilter):
 
     protocol: ClassVar[str] = "redis"
 
-    def __init__(self, pipes: Pipeline) -> None:
+    def __init__(self, pipeline: Pipeline) -> None:
         self._command_reader = CommandReader()
         self._reply_reader = ReplyReader()
-        super().__init__(pipes, self._command_reader)
+        super().__init__(pipeline, self._command_reader)
         # The replies that the client is waiting for, in order. An integer stands for that many from the server.
         self._expected_replies: deque[int | InjectedReply] = deque()
         self._transaction_failed: bool | None = None  # None outside a transaction.
@@ -157,7 +157,7 @@ class RedisFilter(RequestResponseFilter):
         return injected.rewrite(reply)
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
-        self.pipes.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
+        self.pipeline.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
         # The output is collected so that replies that arrived together are sent together.

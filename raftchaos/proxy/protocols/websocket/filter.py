@@ -15,12 +15,12 @@ from raftchaos.proxy.protocols.websocket.codec import FrameReader, FrameSlice
 class WebSocketFilter(ProtocolFilter):
     """Tracks the frames in both directions of one connection, and applies toxics to them."""
 
-    __slots__ = ("_flushed_bytes", "_handshake", "_pipes", "_readers", "_toxics")
+    __slots__ = ("_flushed_bytes", "_handshake", "_pipeline", "_readers", "_toxics")
 
-    def __init__(self, handshake: Exchange, pipes: Pipeline) -> None:
+    def __init__(self, handshake: Exchange, pipeline: Pipeline) -> None:
         """Create the filter for the connection that the HTTP exchange `handshake` has upgraded."""
         self._handshake = handshake
-        self._pipes = pipes
+        self._pipeline = pipeline
         self._readers = (FrameReader(), FrameReader())
         self._flushed_bytes = [0, 0]  # For each direction, how much of the reader's buffer was already relayed.
         self._toxics: list[Toxic] = []
@@ -41,7 +41,7 @@ class WebSocketFilter(ProtocolFilter):
                 else self._apply_toxics(direction, frame_slice)
             )
             for output_direction, output in outputs:
-                self._pipes.emit(output_direction, None, output, now, out)
+                self._pipeline.emit(output_direction, None, output, now, out)
             if any(toxic.close_mode is not None for toxic in self._toxics):
                 return
             if frame_slice.ends_message and self.has_pending_work:
@@ -83,7 +83,7 @@ class WebSocketFilter(ProtocolFilter):
         buffer = self._readers[direction].buffer
         already_sent = self._flushed_bytes[direction]
         self._flushed_bytes[direction] = len(buffer)
-        self._pipes.emit(direction, None, buffer[already_sent:], now, out)
+        self._pipeline.emit(direction, None, buffer[already_sent:], now, out)
 
 
 def is_websocket_upgrade(exchange: Exchange) -> bool:
