@@ -1,4 +1,10 @@
-"""`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording."""
+"""`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording.
+
+A *recording* (`ChaosAnalytics`) stores the metrics. This module selects the range and the step to read from it, and
+passes the resulting series to the statistical packages. An *insight* is a forecast for half an hour ahead with a
+recommendation; it is *due* once that time has passed and its outcome is known. The *impact* of a task is the change in
+latency and errors that its faults caused.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +72,16 @@ _MIN_BASELINE_SECONDS: Final = 600.0
 _MIN_BASELINE_STEPS: Final = 15.0
 _MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
 """The search for a fault-free baseline goes back at most this many times the baseline's length."""
+
+
+class ImpactWindow(NamedTuple):
+    """The range around a task that is read to estimate its impact, in seconds since the epoch."""
+
+    start: float
+    end: float
+    step: int
+    disturbances: list[TimeRange]
+    """The intervals that other faults may have affected."""
 
 
 class AdvancedAnalyticsEngine:
@@ -276,7 +292,7 @@ class AdvancedAnalyticsEngine:
         """Return the health over the last five minutes, or None if nothing was recorded in them.
 
         The score (see `raftchaos.core.stats.health`) uses errors, latency, waiting time, saturation and anomalies.
-        Only a peer also knows whether a target is reachable and whether faults could be reverted.
+        A peer's own score also covers whether targets are reachable and whether faults could be reverted.
         """
         present = self.analytics.present
         usual_ms = self.usual_latency()
@@ -437,16 +453,6 @@ def to_readings(series: Series, start: float) -> MetricSeries:
     """Convert a series to its API type, with None for gaps. `start` is used only if the series is empty."""
     values = tuple(value if math.isfinite(value) else None for value in series.values.tolist())
     return MetricSeries(float(series.times[0]) if values else start, series.step, values)
-
-
-class ImpactWindow(NamedTuple):
-    """The range around a task that is read to estimate its impact, in seconds since the epoch."""
-
-    start: float
-    end: float
-    step: int
-    disturbances: list[TimeRange]
-    """The intervals that other faults may have affected."""
 
 
 def impacts_by_time(

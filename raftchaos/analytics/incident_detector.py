@@ -1,4 +1,8 @@
-"""Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents."""
+"""Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents.
+
+A detector emits a *signal* for each anomalous step. Consecutive signals of the same kind form an *incident*, which the
+API calls an anomaly.
+"""
 
 from __future__ import annotations
 

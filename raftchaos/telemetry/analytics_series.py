@@ -1,4 +1,7 @@
-"""The metric families for the analyst's latest report, the node's health score and the cluster's events."""
+"""The metric families for the analyst's latest report, the node's health score and the cluster's events.
+
+A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from raftchaos.telemetry.families import Family, by_label, family, histogram_fro
 
 
 def analytics_families(report: AnalystReport, health: HealthScore | None, counts: PeerCounters) -> Iterator[Family]:
-    """Yield all these families, even if the report is empty because the analyst is down or has not started."""
+    """Yield every analytics family, even if the report is empty because the analyst is down or has not started."""
     yield by_label("raftchaos_chaos_events_total", counts.events)
     anomaly_counts: dict[tuple[str, ...], int] = {
         (kind, severity, "true" if expected else "false"): count for kind, severity, expected, count in report.anomalies

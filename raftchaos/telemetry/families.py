@@ -10,7 +10,9 @@ from raftchaos.core.stats.histogram import FixedBucketHistogram, LogHistogram
 from raftchaos.telemetry.catalogue import BY_NAME
 
 Family = GaugeMetricFamily | CounterMetricFamily | HistogramMetricFamily
+"""A Prometheus metric with all of its series."""
 Sample = tuple[Sequence[str], float]
+"""The label values of one series, and its value."""
 
 
 def family(name: str, samples: Iterable[Sample]) -> Family:

@@ -1,4 +1,7 @@
-"""The metric families for this peer's faults, and for the traffic through its proxies."""
+"""The metric families for this peer's faults, and for the traffic through its proxies.
+
+A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +59,8 @@ def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
     yield unlabeled("raftchaos_rate_limit_violations_total", traffic.rate_limited)
     yield by_label("raftchaos_endpoint_affected_total", {OTHER: 0, **traffic.affected})
     protocols = {**dict.fromkeys(PROTOCOLS, 0), OTHER: 0}
-    for protocol, number in traffic.protocols.items():
-        increment(protocols, protocol, number)
+    for protocol, count in traffic.protocols.items():
+        increment(protocols, protocol, count)
     yield by_label("raftchaos_protocol_events_total", protocols)
     operations = {
         (OTHER_OPERATIONS, OTHER_OPERATIONS): Operation(OTHER_OPERATIONS, OTHER_OPERATIONS, 0, 0, LogHistogram())

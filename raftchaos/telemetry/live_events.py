@@ -63,7 +63,8 @@ class LiveEvents:
     def _on_run_ended(self, run: RunId, state: ClusterState) -> None:
         """Count the run's step if it has just failed or ended.
 
-        A step may have hundreds of runs. Until they have all ended, only the slot of this run is examined.
+        A step may have hundreds of runs. Until they have all ended, only this run's slot (see `slot_of`) is
+        examined.
         """
         task = state.tasks.get(run.task)
         step = (run.iteration, run.step)

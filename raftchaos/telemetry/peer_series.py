@@ -1,4 +1,7 @@
-"""The metric families for the cluster's nodes, Raft, notifications and this peer's processes."""
+"""The metric families for the cluster's nodes, Raft, notifications and this peer's processes.
+
+A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     nodes = [state.nodes[name] for name in sorted(state.nodes)]
     yield family(
         "raftchaos_node_status",
-        [((node.name, status), float(node.status == status)) for node in nodes for status in NODE_STATUSES],
+        [((node.name, label), float(node.status == label)) for node in nodes for label in NODE_STATUSES],
     )
     yield family("raftchaos_node_drained", [((node.name,), float(node.drained)) for node in nodes])
     for removed_node in counts.heartbeats.keys() - state.nodes.keys():
@@ -47,7 +50,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
 def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's view of Raft."""
     status = source.status()
-    log_stats = source.figures()
+    replica_metrics = source.figures()
     voters = len(status.quorum.voters)
     reachable = len(status.quorum.reachable)
     yield unlabeled("raftchaos_raft_quorum", status.quorum.has_quorum)
@@ -57,18 +60,18 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
     yield unlabeled("raftchaos_raft_observers", len(status.observers))
     yield family(
         "raftchaos_raft_link",
-        [((source.name, peer), is_connected) for peer, is_connected in sorted(log_stats.links.items())],
+        [((source.name, peer), is_connected) for peer, is_connected in sorted(replica_metrics.links.items())],
     )
     yield unlabeled("raftchaos_raft_log_index", status.last_index)
-    yield unlabeled("raftchaos_raft_log_entries", log_stats.entries)
+    yield unlabeled("raftchaos_raft_log_entries", replica_metrics.entries)
     yield unlabeled("raftchaos_raft_commit_index", status.commit_index)
     yield unlabeled("raftchaos_raft_applied_index", status.applied_index)
-    yield unlabeled("raftchaos_raft_apply_lag_entries", log_stats.apply_lag)
+    yield unlabeled("raftchaos_raft_apply_lag_entries", replica_metrics.apply_lag)
     yield by_label("raftchaos_raft_member_behind_entries", dict(sorted(source.replication_lag().items())))
     yield histogram("raftchaos_raft_commit_seconds", counts.commit_durations)
     yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshot_durations)
     yield histogram("raftchaos_raft_tick_late_seconds", counts.tick_delays)
-    yield unlabeled("raftchaos_raft_election_timeout_seconds", log_stats.election_timeout)
+    yield unlabeled("raftchaos_raft_election_timeout_seconds", replica_metrics.election_timeout)
     index, digest = source.checkpoint
     yield unlabeled("raftchaos_raft_state_hash_index", index)
     yield unlabeled("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))

@@ -1,6 +1,8 @@
 """The metric families for tasks.
 
 Only the newest active and finished tasks get series of their own, which bounds the number of series.
+
+A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
 
 from __future__ import annotations
@@ -115,13 +117,13 @@ def _status_samples(active_tasks: list[Task], newest_finished: dict[str, _Finish
 def _progress_families(
     active_tasks: list[Task], runs: dict[str, list[Run]], newest_finished: dict[str, _FinishedTaskStats], now_ms: int
 ) -> Iterator[Family]:
-    overviews: dict[str, ProgressEstimate] = {
+    estimates: dict[str, ProgressEstimate] = {
         task.id: estimate_progress(task, runs[task.id], now_ms) for task in active_tasks
     }
-    step_counts = {task.id: Counter(map(str, overviews[task.id].steps)) for task in active_tasks}
+    step_counts = {task.id: Counter(map(str, estimates[task.id].steps)) for task in active_tasks}
     elapsed = {task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks}
     yield by_label(
-        "raftchaos_orchestration_progress", {task: task_overview.fraction for task, task_overview in overviews.items()}
+        "raftchaos_orchestration_progress", {task: estimate.fraction for task, estimate in estimates.items()}
     )
     current_steps = {task.id: current_step(task, runs[task.id]) for task in active_tasks}
     yield by_label("raftchaos_orchestration_step", current_steps)

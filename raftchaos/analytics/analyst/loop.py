@@ -22,6 +22,7 @@ log = logging.getLogger("raftchaos.analytics")
 
 TICK_INTERVAL_SECONDS: Final = 1.0
 HOST_SAMPLE_INTERVAL_SECONDS: Final = 10.0
+_READ_BYTES: Final = 65_536
 
 
 def run(socket_number: int, data_dir: Path, node: str) -> int:
@@ -54,7 +55,7 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
     with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
         while True:
             if select.select([sock], [], [], max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot()))[0]:
-                data = sock.recv(65_536)
+                data = sock.recv(_READ_BYTES)
                 if not data:
                     return
                 on_data(data)

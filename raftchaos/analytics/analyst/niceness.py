@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 NICENESS: Final = 10
+_MAX_NICENESS: Final = 19  # The lowest priority on Linux.
 
 
 def lower_own_priority() -> None:
@@ -31,7 +32,7 @@ def set_priority(pid: int, *, low: bool) -> None:
     """Give the analyst process `pid` low or normal priority. Does nothing if it is forbidden or the process is gone."""
     increment = NICENESS if low else 0
     with contextlib.suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, pid, min(19, os.nice(0) + increment))
+        os.setpriority(os.PRIO_PROCESS, pid, min(_MAX_NICENESS, os.nice(0) + increment))
     _set_autogroup_niceness(pid, increment)
 
 

@@ -1,4 +1,8 @@
-"""The messages between the main process and the analyst."""
+"""The messages between the main process and the analyst.
+
+The *analyst* is the child process that records and analyzes metrics. The main process sends it updates, which get no
+reply, and queries. It sends back the replies and a periodic `AnalystReport`.
+"""
 
 from __future__ import annotations
 
@@ -39,10 +43,12 @@ class Query(Record, frozen=True, tag=True):
     """A request for an analysis. The reply is a `QueryResult` or a `QueryFailure`, unless the deadline has passed."""
 
     number: int
+    """The ID by which the reply refers to this query."""
     deadline: float
     """The time on the boot clock at which the main process stops waiting for the reply."""
     operation: str
     fields: dict[str, Any]
+    """The keyword arguments of the operation."""
 
 
 class QueryResult(Record, frozen=True, tag=True):
@@ -63,5 +69,6 @@ class QueryFailure(Record, frozen=True, tag=True):
 
 FromMain = TrafficUpdate | ClusterEvent | FaultUpdate | Query
 ToMain = QueryResult | QueryFailure | AnalystReport
+# The same unions, typed as `Any` so that they can be passed as values to a decoder.
 FROM_MAIN: Final[Any] = FromMain
 TO_MAIN: Final[Any] = ToMain

@@ -1,4 +1,8 @@
-"""The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries."""
+"""The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries.
+
+The *analyst* is the child process in which a peer runs all of its statistics. This module has its logic, and `loop`
+connects it to the main process.
+"""
 
 from __future__ import annotations
 

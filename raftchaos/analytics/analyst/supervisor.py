@@ -1,4 +1,7 @@
-"""The main process's supervisor of the analyst: it starts the analyst on first use and restarts it if it exits."""
+"""The main process's supervisor of the analyst: it starts the analyst on first use and restarts it if it exits.
+
+The *analyst* is the child process that records and analyzes metrics.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A general-purpose anomaly detector for any single metric. It works online and in bounded memory.
 
-Each reading gets three surprises (see `raftchaos.analytics.anomalies.tail_score`), one for each sense of "unusual":
+A *surprise* is -log10 of a tail probability (see `tail_score`). Each reading gets one for each sense of "unusual":
 
 - *season*: the reading is far from the median for this time of day, or of the week if that has predicted better. The
   last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large brief one.

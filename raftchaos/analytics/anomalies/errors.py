@@ -1,9 +1,9 @@
 """Detects error rates that are unusually or unacceptably high, with one-sided binomial tests.
 
-Given k errors among n requests in the last 1, 5 or 15 minutes and a usual error rate p, the p-value is P(Binomial(n, p)
->= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. This is the mean of (k - n p)²
-/ (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott, Annals of Statistics 12, 1984). A
-second test compares the rate with a fixed limit.
+Given k errors among n requests in the last 1, 5 or 15 minutes and a usual error rate p, the p-value is
+P(Binomial(n, p) >= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. This is the
+mean of (k - n p)² / (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott, Annals of
+Statistics 12, 1984). A second test compares the rate with a fixed limit.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
 
 
 def _sums(minutes: list[tuple[float, float]]) -> tuple[float, float]:
+    """Return the total errors and the total requests of some minutes."""
     return sum(errors for errors, _ in minutes), sum(requests for _, requests in minutes)
 
 

@@ -25,6 +25,7 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (20, 120, 720)
 TARGET_POINTS: Final = 40
+"""The approximate number of means to which a window is reduced."""
 _MIN_POINTS: Final = 10
 Z_CRITICAL: Final = 3.29
 """The quantile of the normal distribution for a two-sided 99.9% interval."""
@@ -34,6 +35,7 @@ CONFIRMATION_MINUTES: Final = 3
 """A crossing must be predicted in this many consecutive minutes before it is reported."""
 DAY_MINUTES: Final = 1_440
 _MAX_RHO: Final = 0.9
+"""The cap on the lag-1 autocorrelation, which keeps the variance inflation finite."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,8 @@
-"""Groups the signals of detectors into incidents, and records which injected faults explain them."""
+"""Groups the signals of detectors into incidents, and records which injected faults explain them.
+
+A *signal* is the finding of a detector for one step. An *incident* is a sequence of signals with the same type, metric,
+node and service; the API calls it an `Anomaly`.
+"""
 
 from __future__ import annotations
 

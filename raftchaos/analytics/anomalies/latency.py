@@ -2,8 +2,8 @@
 
 The detector works on logarithms, because latency grows by factors. A minute's *residual* is its log latency minus the
 seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one, or
-the last hour during the first day. The means of the last 1, 3 and 10 residuals each get a surprise (see
-`raftchaos.analytics.anomalies.tail_score`), and the largest one decides.
+the last hour during the first day. The means of the last 1, 3 and 10 residuals each get a *surprise*, -log10 of
+their tail probability (see `tail_score`). The largest surprise decides whether there is an alarm.
 
 Nothing is learned during an alarm, so a second incident is as surprising as the first. Once an alarm has lasted an
 hour, the detector starts to learn the new level as usual.
@@ -66,8 +66,8 @@ class LatencyDetector:
         is_alarm = surprises[worst_length] >= SURPRISE_THRESHOLD and min(
             means[worst_length], 2 * residuals[-1]
         ) >= math.log(MIN_SLOWDOWN_FACTOR)
-        # The alarm has ended. Drop its residuals so that they are not learned.
         if self._alarm_minutes and not is_alarm:
+            # The alarm has ended. Drop its residuals so that they are not learned.
             self._residuals = deque(residuals[-1:], maxlen=max(WINDOW_MINUTES))
             means = {1: residuals[-1]}
         self._alarm_minutes = self._alarm_minutes + 1 if is_alarm else 0

@@ -49,8 +49,8 @@ class TailSurprise:
         rank = bisect_left(history.values, value)
         if count < MIN_HISTORY_SIZE:
             surprise = 0.0
-        # The result of `score`, without a second search.
         elif rank <= count - max(math.ceil(count * TAIL_FRACTION), MIN_TAIL_SIZE):
+            # Below the tail, this equals the result of `score` and saves a second binary search.
             surprise = math.log10((count + 1) / (count - rank + 1))
         else:
             surprise = self.score(value)

@@ -18,11 +18,13 @@ from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings
 from raftchaos.analytics.series import Floats
 
 MIN_SCORES: Final = 8  # fewer errors say too little to widen an interval
-_ORIGINS: Final = 40  # moments in the past from which a forecast is made
+_ORIGINS: Final = 40  # the number of past moments from which a forecast is made
 _TRAINING_SHARE: Final = 0.65
 _MIN_DEVIATION_SHARE: Final = 0.5
-"""Of the full model's standard deviation. If the training part never changed, any error would be infinitely many
-standard deviations, and the intervals would have no end."""
+"""The lower bound on a predicted standard deviation, as a fraction of the full model's.
+
+Without it, a constant training part would make every score infinite, and the intervals unbounded.
+"""
 
 
 def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int) -> Floats:

@@ -1,4 +1,8 @@
-"""Prepares readings for STL, which needs equal steps and no gaps."""
+"""Prepares readings for STL, which needs equal steps and no gaps.
+
+STL is the seasonal-trend decomposition using LOESS. `resample` puts irregular readings on a grid, and `fill_gaps`
+interpolates the missing ones.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 from raftchaos.errors import UsageError
 
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
-MAX_STEPS: Final = 600_000  # of a resampled series: a year of minutes, which takes about 1 GiB to analyze
+MAX_STEPS: Final = 600_000  # the longest resampled series: a year of minutes, which takes 1 GiB to analyze
 _MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe the interpolation
 _ALIGNMENT_MARGIN: Final = 0.01  # a step of whole seconds is preferred unless another fits the times this much better
 _MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about a third of a step or more
@@ -95,7 +99,7 @@ def fill_gaps(series: Series) -> FilledSeries:
 def _sampling_interval(times: Floats) -> float:
     """Return the usual number of seconds between two or more distinct, ascending times.
 
-    Gaps and stretches at another rate are ignored. The median of the other distances suits a timer, even with extra
+    Gaps and periods with another rate are ignored. The median of the other distances suits a timer, even with extra
     readings in between. Their mean suits months, and a clock that is slightly off. The one that fits better is used.
     If neither fits, the nearest divisor of a day is as good, and lets a daily season be a whole number of steps.
     """

@@ -1,4 +1,8 @@
-"""Reuses a fitted model while its metric grows, since applying a model is far cheaper than fitting one."""
+"""Reuses a fitted model while its metric grows, since applying a model is far cheaper than fitting one.
+
+A *score* is the error of an earlier forecast in predicted standard deviations. A model has *drifted* if its recent
+scores are significantly larger than those of its backtest.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ _DRIFT_WINDOW: Final = 20  # recent forecasts that the drift test looks at
 _DRIFT_ALPHA: Final = 1e-4  # strict, because the test is repeated at every update
 _REFIT_GROWTH: Final = 1.5  # a series that has grown by this factor may support a better model
 _REFIT_STEPS: Final = 1_440  # a day of minutes: the longest time for which seasons are reused
-_ALIGNMENT_TOLERANCE: Final = 1e-3  # of a step: the rounding error of timestamps
+_ALIGNMENT_TOLERANCE: Final = 1e-3  # in steps; allows for the rounding error of timestamps
 
 
 @dataclass(frozen=True, eq=False)

@@ -17,14 +17,14 @@ MAX_KNOTS: Final = 48  # the test describes a cycle by at most this many points:
 
 _CALENDAR_SECONDS: Final = (3_600.0, 86_400.0, 604_800.0)  # hour, day, week
 _ALPHA: Final = 1e-3  # strict, because several candidates are tested
-_MIN_EXPLAINED_SHARE: Final = 0.1  # of the variance: a weaker season is not worth its parameters
+_MIN_EXPLAINED_SHARE: Final = 0.1  # a season that explains less of the variance is not worth its parameters
 _MIN_CALENDAR_CYCLES: Final = 2
 _MIN_OTHER_CYCLES: Final = 3  # a period that the calendar does not suggest needs more evidence
 _MIN_READINGS: Final = 12  # fewer give the tests no power
-_MAX_PEAKS: Final = 3  # of the periodogram that are tested
+_MAX_PEAKS: Final = 3  # the number of the periodogram's peaks that are tested
 _MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
 _JUMP_THRESHOLD: Final = 4.0  # standard deviations of the changes between neighbors, which noise rarely reaches
-_MIN_JUMP_SHARE: Final = 0.75  # of the cycles: a job may skip a night, but one in every other cycle has a longer period
+_MIN_JUMP_SHARE: Final = 0.75  # a job may skip a cycle, but if it skips every other one, its period is longer
 _ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
 
 

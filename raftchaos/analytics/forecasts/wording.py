@@ -79,17 +79,17 @@ def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:
 
 def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
     horizon = duration(insight.horizon_seconds)
-    surprises = []
+    unexpected_ranges = []
     if insight.low > bounds[0]:
-        surprises.append(f"below {insight.low:.4g}")
+        unexpected_ranges.append(f"below {insight.low:.4g}")
     if insight.high < bounds[1]:
-        surprises.append(f"above {insight.high:.4g}")
-    if not surprises:
+        unexpected_ranges.append(f"above {insight.high:.4g}")
+    if not unexpected_ranges:
         return f"{insight.metric} varies too much to be predicted {horizon} ahead."
-    surprise = "different" if insight.low == insight.high else " or ".join(surprises)
+    unexpected = "different" if insight.low == insight.high else " or ".join(unexpected_ranges)
     return (
         f"No action needed: {insight.metric} should be about {insight.predicted:.4g} in {horizon}. "
-        f"If it is {surprise}, check its anomalies and recent changes."
+        f"If it is {unexpected}, check its anomalies and recent changes."
     )
 
 

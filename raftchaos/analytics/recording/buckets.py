@@ -1,4 +1,8 @@
-"""Ring buffers of time buckets, whose memory is bounded whatever the number, order and timestamps of events."""
+"""Ring buffers of time buckets, whose memory is bounded whatever the number, order and timestamps of events.
+
+A *ring* holds the newest buckets of one resolution, as in RRDtool. A *time bucket* holds the event counts, latency
+histograms and gauges of one step of time. Each count is stored in a *column*; see `columns`.
+"""
 
 from __future__ import annotations
 
@@ -69,8 +73,8 @@ class Ring:
     def claim_slot(self, at: float, present: float) -> int | None:
         """Return the slot for time `at`, or None if that time is outside the retained range.
 
-        If the slot holds an older bucket, it is cleared. So is a bucket more than `limits.MAX_EVENT_CLOCK_SKEW` in the future,
-        since a wrong clock must have written it.
+        If the slot holds an older bucket, it is cleared. So is a bucket that is more than
+        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since a wrong clock must have written it.
         """
         number = int(at // self.step)
         slot = number % self.size

@@ -1,7 +1,6 @@
 """Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
 
 `BusiestEndpoints` selects the top endpoints by exponentially decayed event counts.
-
 `NameTable` maps the names of one dimension, such as endpoints or nodes, to a bounded range of integer IDs.
 """
 
@@ -21,10 +20,12 @@ _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0
 _HYSTERESIS_FACTOR: Final = 1.5
 """An endpoint must be this many times as busy as the one it displaces. Otherwise the two would keep swapping."""
+NO_NAME = -1
+"""The ID of the empty name, which means that an event has no value in this dimension."""
 
 
 class BusiestEndpoints:
-    """The endpoints with the most recent events. An event's weight halves every hour."""
+    """The endpoints that have had the most events recently. An event's weight halves every hour."""
 
     def __init__(self, endpoint_count: int, on_change: Callable[[], None], present: Callable[[], float]) -> None:
         """Start with no endpoints selected.
@@ -84,10 +85,6 @@ class BusiestEndpoints:
 def _decay_factor(seconds: float) -> float:
     """Return the weight of an event of this age."""
     return float(0.5 ** (max(0.0, seconds) / _HALF_LIFE_SECONDS))
-
-
-NO_NAME = -1
-"""The ID of the empty name, which means that an event has no value in this dimension."""
 
 
 class NameTable:

@@ -1,4 +1,8 @@
-"""The layout of a time bucket's counters: each name of each dimension has an event column and an error column."""
+"""The layout of a time bucket's counters: each name of each dimension has an event column and an error column.
+
+A *dimension* is an attribute by which events are counted, such as endpoint or status, and a *name* is one of its
+values. Names beyond the capacity of a dimension are counted together as OTHER.
+"""
 
 from __future__ import annotations
 

@@ -17,6 +17,7 @@ from raftchaos.errors import UsageError
 MAX_TIMESTAMP: Final = 2**35
 """The limit for timestamps in seconds since the epoch. It rejects milliseconds that were passed by mistake."""
 _MIN_ERROR_STATUS: Final = 500
+_STATUS_NAMES: Final = ["", *map(str, range(1, 1000))]
 NameColumn = str | Sequence[str]
 """A column of names: either one name for all events, or one name per event."""
 
@@ -144,9 +145,6 @@ def status_names(statuses: npt.NDArray[np.int64]) -> NameColumn:
     if not statuses.any():
         return ""
     return [_STATUS_NAMES[status] for status in statuses.tolist()]
-
-
-_STATUS_NAMES: Final = ["", *map(str, range(1, 1000))]
 
 
 def _numeric_column(values: Any, default: Any, count: int, dtype: Any) -> npt.NDArray[Any]:

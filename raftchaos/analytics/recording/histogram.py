@@ -1,4 +1,7 @@
-"""Vectorized operations on the buckets of `raftchaos.core.stats.histogram`, and a compact binary format."""
+"""Vectorized operations on logarithmic latency histograms, and a compact binary format for them.
+
+The histogram buckets are those of `raftchaos.core.stats.histogram`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _MAX_UNPACKED_BYTES: Final = 4 + _MAX_HISTOGRAMS * (8 + BUCKET_COUNT * 10)
 
 
 def bucket_indices(values: Floats) -> Ints:
-    """Return the bucket index of each value (up to 52 million per second). No value may be NaN."""
+    """Return the index of the histogram bucket for each value. No value may be NaN."""
     clipped = np.clip(values, MIN_VALUE, MAX_VALUE)
     np.log(clipped, out=clipped)
     clipped *= INDEX_SCALE
@@ -39,7 +42,10 @@ def quantile(counts: Ints, q: float) -> float:
 
 
 class SparseHistogram(NamedTuple):
-    """A histogram's owner, the ascending indices of its nonempty buckets, and their counts."""
+    """A histogram's owner, the ascending indices of its nonempty buckets, and their counts.
+
+    The owner is the serial number of an endpoint, or 0 for all events.
+    """
 
     owner: int
     buckets: Ints

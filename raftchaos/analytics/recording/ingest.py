@@ -1,4 +1,8 @@
-"""Converts batches of events and traffic buckets into increments of a ring's columns and histograms."""
+"""Converts batches of events and traffic buckets into increments of a ring's columns and histograms.
+
+A *traffic bucket* holds counts that the data plane has already aggregated. An *increment* is what either kind of input
+adds to one time bucket. It is computed once, and then applied to the ring of every resolution.
+"""
 
 from __future__ import annotations
 

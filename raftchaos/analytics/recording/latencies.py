@@ -1,4 +1,8 @@
-"""The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest."""
+"""The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest.
+
+A *ring* is a circular buffer of *time buckets*, each of which covers one step of time. They are unrelated to the
+*histogram buckets*, each of which covers a range of latencies.
+"""
 
 from __future__ import annotations
 

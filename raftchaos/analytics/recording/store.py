@@ -1,4 +1,8 @@
-"""`ChaosAnalytics`, the in-memory time series store for events and gauges."""
+"""`ChaosAnalytics`, the in-memory time series store for events and gauges.
+
+A *gauge* is a sampled measurement such as CPU usage. The store keeps one *ring*, a circular buffer of time buckets, for
+each resolution, and adds every event to all of them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the time without other faults, which serves as the baseline for a task's impact."""
+"""Finds the time without other faults, which serves as the baseline for a task's impact.
+
+The *impact* is the change in a metric that a task's faults caused. A *disturbance* is an interval that the faults of
+other tasks may have affected, and is therefore left out of the comparison.
+"""
 
 from __future__ import annotations
 

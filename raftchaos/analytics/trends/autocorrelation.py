@@ -43,8 +43,9 @@ class Autocorrelation:
 def estimate_autocorrelation(residuals: Floats) -> Autocorrelation:
     """Estimate ρ from the residuals of a fitted line, which have the shape (n,) and NaN for gaps.
 
-    The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is (n r₁ + 2)/(n −
-    4). Marriott & Pope (1954) derive this bias for a fitted mean; the same expansion is used here with a slope.
+    The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is
+    (n r₁ + 2)/(n − 4). Marriott & Pope (1954) derive this bias for a fitted mean; the same expansion is used here with
+    a slope.
     """
     has_reading = np.isfinite(residuals)
     count = int(has_reading.sum())

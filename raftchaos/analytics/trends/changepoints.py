@@ -1,4 +1,8 @@
-"""Finds the points where the level or slope of a series changed, as opposed to autocorrelated wandering."""
+"""Finds the points where the level or slope of a series changed, as opposed to autocorrelated wandering.
+
+The noise is modeled as AR(1) with the lag-1 autocorrelation ρ and the standard deviation σ. A *change point* separates
+two *segments*, each of which follows its own straight line.
+"""
 
 from __future__ import annotations
 

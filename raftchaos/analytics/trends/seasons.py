@@ -1,4 +1,8 @@
-"""Removes a season from a series without changing its trend or the evidence for it."""
+"""Removes a season from a series without changing its trend or the evidence for it.
+
+A *season* is a pattern that repeats every `period` readings. Each repetition is a *cycle*, and a position within the
+cycle is a *phase*.
+"""
 
 from __future__ import annotations
 

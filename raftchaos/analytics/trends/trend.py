@@ -338,8 +338,8 @@ def _isolated_outliers(values: Floats) -> npt.NDArray[np.bool_]:
 def _probability_stable(residuals: Floats, autocorrelation: Autocorrelation, level: float) -> float:
     """Return the probability that the true standard deviation is below `VOLATILITY_THRESHOLD` times `level`.
 
-    The scaled sample variance has a χ² distribution. Under AR(1) errors, its effective degrees of freedom are (n − 2)(1
-    − ρ²)/(1 + ρ²) (Bayley & Hammersley 1946).
+    The scaled sample variance has a χ² distribution. Under AR(1) errors, its effective degrees of freedom are
+    (n − 2)(1 − ρ²)/(1 + ρ²) (Bayley & Hammersley 1946).
     """
     from scipy.stats import chi2
 

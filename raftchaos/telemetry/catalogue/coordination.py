@@ -20,7 +20,12 @@ METRICS: Final = (
         cluster_wide=True,
     ),
     Metric(
-        "raftchaos_node_drained", "gauge", "0 or 1", "Whether the node is drained", {"node": DynamicLabel.NODES}, True
+        "raftchaos_node_drained",
+        "gauge",
+        "0 or 1",
+        "Whether the node is drained",
+        {"node": DynamicLabel.NODES},
+        cluster_wide=True,
     ),
     Metric(
         "raftchaos_node_heartbeat_total",
@@ -52,7 +57,6 @@ METRICS: Final = (
         "gauge",
         "seconds",
         f"Time since this peer sent the ping that last renewed its lease, which ends at {limits.LEASE_SECONDS:g}. "
-        "NaN before "
-        "the first",
+        "NaN before the first",
     ),
 )

@@ -63,8 +63,7 @@ METRICS: Final = (
         "gauge",
         "faults",
         f"Faults for which undo journal and machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
-        "`leftOver` is active "
-        "without an undo record, `unreadable` could not be read",
+        "`leftOver` is active without an undo record, `unreadable` could not be read",
         {"kind": MISMATCH_KINDS},
     ),
     Metric(
