@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from raftchaos.core.stats.counters import Meter
 from raftchaos.core.stats.histogram import FixedBucketHistogram
+from raftchaos.model.notifiers import NOTIFIER_TYPES
 from raftchaos.telemetry.catalogue import BY_NAME
 from raftchaos.telemetry.catalogue.analytics import EVENT_VALUES
 from raftchaos.telemetry.catalogue.faults import FAULT_VALUES
 from raftchaos.telemetry.catalogue.metric import OTHER
 from raftchaos.telemetry.catalogue.orchestration import MODES, STEP_RESULTS
-from raftchaos.telemetry.catalogue.reporting import FAILED, NOTIFIER_TYPES, SENT
+from raftchaos.telemetry.catalogue.reporting import FAILED, SENT
 
 
 def _empty_histogram(name: str) -> FixedBucketHistogram:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.notifiers import NOTIFIER_TYPES as TYPES
+from raftchaos.model.notifiers import NOTIFIER_TYPES
 from raftchaos.telemetry.catalogue.metric import Metric
 
-NOTIFIER_TYPES: Final = TYPES
 SENT: Final = "sent"
 FAILED: Final = "failed"
 
