@@ -142,7 +142,7 @@ def test_the_next_leader_continues(moment: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("who", "name", "bursts"), [(SearchCoordinator, "_on_report", [2]), (TrialRelay, "_on_dealt", [2, 1, 1])]
+    ("who", "name", "bursts"), [(SearchCoordinator, "_on_report", [2]), (TrialRelay, "_on_assignment", [2, 1, 1])]
 )
 def test_it_does_not_stall_on_a_busy_machine(
     monkeypatch: pytest.MonkeyPatch, who: type, name: str, bursts: list[int]

@@ -34,7 +34,7 @@ class Peer:
         self._now = cluster.now_ms
         self.clock = SimpleNamespace(wall=lambda: self._now / 1000, boot=lambda: self._now / 1000)
         self.log = SimpleNamespace(on_applied=self._on_applied, on_change=lambda _: None, status=self._status)
-        self.mailbox = SimpleNamespace(register=self._register, send=self._send)
+        self.bus = SimpleNamespace(register=self._register, send=self._send)
         self.called = ProxyUsageTracker(self._tell_called)
         self.look: Callable[[], None]
         """To be called after each command."""

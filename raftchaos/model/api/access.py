@@ -33,7 +33,7 @@ class ConsoleLogin(ApiObject, frozen=True):
     """The credential that the page sends with later requests, in the same way as a token."""
 
     def __repr__(self) -> str:
-        return "Opened()"
+        return "ConsoleLogin()"
 
 
 class SessionView(ApiResponse, frozen=True):

@@ -393,7 +393,7 @@ class ProxyServer:
             if self.tls is not None and str(error) != self._last_connect_error:  # Log it once, not for every client.
                 self._last_connect_error = str(error)
                 log.warning(
-                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, error or "no response"
+                    "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, str(error) or "no response"
                 )
             return False
         return True

@@ -61,7 +61,7 @@ def test_piped_output_is_plain_and_neither_wrapped_nor_cut(
 @pytest.mark.parametrize(
     ("statement", "imports_rich"),
     [
-        ("render('[red]größer[/]', plain('[web]'), 'x' * 500)", False),
+        ("render('[red]größer[/]', escape('[web]'), 'x' * 500)", False),
         ("render(table('task'))", False),
         ("show('json', {}, tasks)", False),
         ("show('table', {}, tasks)", True),

@@ -74,9 +74,7 @@ def test_what_a_peer_keeps_from_being_written_down_is_reverted_all_the_same(
 def test_one_that_fails_is_not_taken_for_a_disk_that_hangs(
     raftchaos: Command, journal: UndoJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        offline_revert.starting, "python_command", lambda *words: [sys.executable, "-c", "raise OSError"]
-    )
+    monkeypatch.setattr(offline_revert.spawn, "python_command", lambda *words: [sys.executable, "-c", "raise OSError"])
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))
     assert done.code == 5
     assert "ended with exit code 1" in done.err
