@@ -64,7 +64,7 @@ def kinds(cluster: Cluster) -> dict[str, dict[str, psutil.Process]]:
 
 def sockets(cluster: Cluster) -> dict[str, collections.Counter[str]]:
     """What each peer's Raft connections have carried so far: bytes and segments with data, sent and received."""
-    ports, pids = {peer.raft for peer in cluster.running()}, {peer.pid: peer.name for peer in cluster.is_valid()}
+    ports, pids = {peer.raft for peer in cluster.running()}, {peer.pid: peer.name for peer in cluster.running()}
     text = subprocess.run(["ss", "-tinpH", "state", "established"], capture_output=True, text=True, check=True).stdout
     found: dict[str, collections.Counter[str]] = collections.defaultdict(collections.Counter)
     for head, counters in _pairs(text.splitlines()):
