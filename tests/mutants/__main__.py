@@ -82,7 +82,7 @@ def main(names: list[str]) -> int:
         passed, first = passes(Path(folder) / "0", " ".join(sorted(tests)))
         if not passed:
             raise SystemExit(f"without any mutant the tests do not pass: {first}")
-        print(f"{'mechanism':34} {'seconds':>7}  caught by")
+        print(f"{'mechanism':64} {'seconds':>7}  caught by")
 
         def tried(mutant: Mutant) -> tuple[str, float]:
             checkout, began = free.get(), time.monotonic()
@@ -95,7 +95,7 @@ def main(names: list[str]) -> int:
             for mutant, (caught, seconds) in zip(wanted, pool.map(tried, wanted), strict=True):
                 if not caught:
                     survived.append(mutant.name)
-                print(f"{mutant.name:34} {seconds:7.1f}  {caught or 'NOBODY'}", flush=True)
+                print(f"{mutant.name:64} {seconds:7.1f}  {caught or 'NOBODY'}", flush=True)
     print(f"{len(wanted)} mutants, {len(survived)} survived{': ' + ', '.join(survived) if survived else ''}")
     return 1 if survived else 0
 
