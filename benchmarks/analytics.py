@@ -18,6 +18,9 @@ PARTS = sorted(path.stem for path in (Path(__file__).parent / "analytics_parts")
 
 def main(arguments: list[str]) -> int:
     """Run one part."""
+    if arguments[:1] in (["-h"], ["--help"]):
+        print(f"{__doc__}\nParts: {', '.join(PARTS)}")
+        return 0
     if not arguments or arguments[0] not in PARTS:
         print(f"expected one of {', '.join(PARTS)}", file=sys.stderr)
         return 2

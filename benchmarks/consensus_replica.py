@@ -13,13 +13,15 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import uvloop
 
 from benchmarks.report import quantiles
 from raftchaos.consensus.replica import Replica, ReplicaConfig
-from raftchaos.core.ports.components import CommittedEntry
+
+if TYPE_CHECKING:  # Earlier builds keep this class in another module.
+    from raftchaos.core.ports.components import CommittedEntry
 
 PAYLOAD = b"x" * 200
 TIMEOUT = 10.0
