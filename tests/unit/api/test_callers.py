@@ -60,7 +60,7 @@ async def test_no_node_looks_at_its_machine_for_a_viewer(
     secured: SecuredPeer, document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks: list[str] = []
-    for name in ("resolve_pods", "check"):
+    for name in ("resolve_pods", "check_targets"):
         real = getattr(secured.peer, name)
         monkeypatch.setattr(secured.peer, name, lambda *told, name=name, real=real: looks.append(name) or real(*told))
     pods = {**document, "spec": {**document["spec"], "targetPods": {"namespace": "shop", "selector": {"app": "web"}}}}

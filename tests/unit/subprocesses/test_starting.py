@@ -161,7 +161,7 @@ def test_a_closed_standard_file_is_not_replaced_by_the_next_one_opened(tmp_path:
     """Child processes write their logs into standard error: that must not be the undo journal's lock."""
     ours = "import subprocess, sys; from raftchaos.subprocesses import spawn; sys.stderr = open('/dev/null')"
     more = "subprocess.run(['sh', '-c', 'echo more >&2'], check=True)"
-    code = f"{ours}; starting.begin(); lock = open(sys.argv[1], 'w'); {more}"
+    code = f"{ours}; spawn.reset_inherited_state(); lock = open(sys.argv[1], 'w'); {more}"
     command = ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, "-c", code, str(tmp_path / "lock")]
     subprocess.run(command, timeout=60, check=True)
     assert (tmp_path / "lock").read_text() == ""
