@@ -15,5 +15,5 @@ node holds a *lease* from the leader. An *incarnation* is one start of a peer.
 - Shared: `context`, `message_bus`, `wakeups` and `data_directory`.
 
 Each component's `run` coroutine ends only by cancellation or a fatal error. `raftchaos.peer` runs them all in one task
-group, so that a failing component stops the peer and the reaper reverts its faults.
+group, so that a failing component stops the peer and the reaper, a watchdog process, reverts the peer's faults.
 """

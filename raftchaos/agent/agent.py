@@ -131,7 +131,7 @@ class Agent:
         `run` must keep running meanwhile.
 
         Returns:
-            False if a fault is still active after `timeout` seconds. The reaper then takes over.
+            False if a fault is still active after `timeout` seconds. The reaper, a watchdog process, then reverts it.
         """
         self._stopping = True
         self.wake()
@@ -204,7 +204,10 @@ class Agent:
         return self._replayed and not (self._runs or self._peer.state.runs)
 
     def _seconds_until_next_tick(self) -> float | None:
-        """Return the time until the next deadline, or None if idle. It is capped because timers ignore a suspend."""
+        """Return the time until the next deadline, or None if idle.
+
+        The time is capped because timers stop during system suspend.
+        """
         if self._is_idle:
             return None
         now = self._peer.clock.boot()
@@ -258,7 +261,7 @@ class Agent:
         step, seed = self._step_and_seed(local.id)
         try:
             if step is None:
-                raise Refused("its task has ended")
+                raise Refused("the run's task has ended")
             await self._executor.start(
                 str(local.id), step, local.targets, seed, lambda: self._authorize_injection(local)
             )
@@ -312,7 +315,7 @@ class Agent:
         if desired is None or desired.status not in allowed_statuses or desired.incarnation != self._peer.incarnation:
             raise Refused("the run is no longer granted")
         if not self._lease.is_valid(now) or self._lease.epoch != local.lease_epoch:
-            raise Refused("the lease under which it was granted has ended")
+            raise Refused("the lease under which the run was granted has expired")
         if self._lease.end - now <= limits.MIN_LEASE_TO_INJECT:
             raise Refused("the lease is about to end")
         return self._lease.end
@@ -349,7 +352,7 @@ class Agent:
         assert self._group is not None
         attempt = self._group.create_task(self._executor.revert(str(local.id)))
         while not (await asyncio.wait([attempt], timeout=limits.REVERT_HANG_TIMEOUT))[0]:
-            self._record_revert_failure(local, "reverting it hangs", started_at)
+            self._record_revert_failure(local, "the revert is hanging", started_at)
         return attempt.result()
 
     def _record_revert_failure(self, local: LocalRun, problem: str, started_at: float) -> None:
@@ -364,12 +367,12 @@ class Agent:
         local.phase = LocalRunPhase.OFF
         local.status = status
         local.reason = reason
-        touched = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
-        log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", touched)
+        affected_counts = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
+        log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", affected_counts)
         step, _ = self._step_and_seed(local.id)
         for index, fault in enumerate(step.faults if step is not None else ()):
-            if index < len(touched):
-                self._peer.meter.fault_effect(fault.type, touched[index])
+            if index < len(affected_counts):
+                self._peer.meter.fault_effect(fault.type, affected_counts[index])
 
     # ---- Requests and reports to the cluster
 
@@ -398,8 +401,8 @@ class Agent:
     def _target_may_appear(self, run: RunId, step: ResolvedStep) -> bool:
         """Return whether a missing target is worth waiting for.
 
-        That is the case if it replaces a target that has ended and may still be starting, or if it is a pod: pods that
-        never get a run are looked up again.
+        Waiting helps if the previous target has exited and its replacement may still be starting. It also helps for a
+        pod, because pods that never get a run are looked up again.
         """
         runs = self._peer.state.runs_of(run.task)
         restarted = any(other.id.step == run.step and other.reason == run_reasons.REPLACED for other in runs)

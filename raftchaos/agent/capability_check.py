@@ -4,7 +4,8 @@ The registry says which fault types a node supports, but only the node itself kn
 exists, or whether a qdisc is in the way. Each target therefore performs a dry run of the steps.
 
 A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a
-target once the registry marks it as down. It does not wait without a quorum, because submitting the task then fails.
+target once the registry marks it as down. Without a quorum the check does not wait at all, because submitting the task
+then fails.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class StepCapability(NamedTuple):
     problem: Text | None = None
     """The reason why the node cannot run the step, or None if it can."""
     actions: Text = ""
-    """A description of any actions that the step's own text does not show."""
+    """A description of what the node would do, beyond what the step's definition already says."""
     hint: Text | None = None
     """Advice on how to solve the problem."""
 
@@ -142,7 +143,9 @@ class CapabilityChecker:
             if response.done() and not response.cancelled() and len(response.result()) == len(steps):
                 capabilities[node] = response.result()
             elif self._is_expected_to_respond(node):
-                timed_out = StepCapability(f"it is active, but did not respond within {limits.CAPABILITY_TIMEOUT:g} s")
+                timed_out = StepCapability(
+                    f"the node is listed as active, but did not respond within {limits.CAPABILITY_TIMEOUT:g} s"
+                )
                 capabilities[node] = (timed_out,) * len(steps)
         return capabilities
 

@@ -46,7 +46,7 @@ class StoredIdentity(Record, frozen=True):
     directory: str
     """The random ID of this directory. It distinguishes the peer from one of the same name that lost its data."""
     incarnation: Count
-    """The incarnation of the latest start, based on the clock. It always grows, and even a copy never reuses it."""
+    """The incarnation of the latest start, based on the clock. It grows and is unique even among directory copies."""
 
 
 class DataDirectory:
@@ -56,9 +56,9 @@ class DataDirectory:
         """Create the directory if needed and lock it.
 
         Raises:
-            UnsupportedFormat: If another build wrote it in other formats. Nothing in it has been changed then.
+            UnsupportedFormat: If another build wrote it in other formats. The directory is then left unchanged.
             DataCorrupt: If the identity file is damaged or missing.
-            HostEnvironmentError: If it cannot be used, or if others may write to it.
+            HostEnvironmentError: If the directory cannot be used, or if other users may write to it.
         """
         self.path = path
         try:
@@ -101,8 +101,8 @@ class DataDirectory:
         self.previous_incarnation = previous.incarnation if previous is not None else 0
         if previous is not None and previous.name != name:
             raise Conflict(
-                f"the data directory {self.path} belongs to the peer {previous.name!r}, found --name {name!r}",
-                hint=f"start it with --name {previous.name}, or use another --data-dir",
+                f"the data directory {self.path} belongs to the peer {previous.name!r}, but --name is {name!r}",
+                hint=f"start the peer with --name {previous.name}, or use another --data-dir",
             )
         now_ms = int(clock.wall() * 1000)
         if previous is None:
@@ -118,7 +118,7 @@ class DataDirectory:
         return self.identity
 
     def advance_incarnation(self, incarnation: int) -> None:
-        """Ensure that the next start exceeds an incarnation that a copy of this directory has used.
+        """Make the next start's incarnation larger than `incarnation`, which a copy of this directory has used.
 
         This object must not be used afterward.
         """
@@ -156,9 +156,9 @@ def disk_space_problems(folder: Path) -> list[str]:
     """Return the reasons why a folder's disk cannot accept more files, if any. Raises `OSError`."""
     stats = os.statvfs(folder)
     if stats.f_flag & os.ST_RDONLY:
-        return ["the disk of its data directory is read-only"]
+        return ["the data directory's disk is read-only"]
     if stats.f_bavail * stats.f_frsize < limits.MIN_FREE_DISK_BYTES:
-        return [f"less than {limits.MIN_FREE_DISK_BYTES // 2**20} MiB are free on the disk of its data directory"]
+        return [f"less than {limits.MIN_FREE_DISK_BYTES // 2**20} MiB are free on the disk of the data directory"]
     if stats.f_files and stats.f_favail < limits.MIN_FREE_INODES:
-        return [f"fewer than {limits.MIN_FREE_INODES} more files fit on the disk of its data directory (inodes)"]
+        return [f"fewer than {limits.MIN_FREE_INODES} inodes are free on the disk of the data directory"]
     return []

@@ -231,7 +231,7 @@ class SearchCoordinator:
         try:
             yield
         except Exception:  # The peer must survive a bug in the search.
-            LOGGER.exception("a bug in raftchaos ends the search of task=%s", task)
+            LOGGER.exception("a bug in raftchaos has stopped the search of task=%s", task)
             self._propose(EndSearch(self._peer.state.term, task, run_reasons.DEFECT))
 
     def _propose(self, command: LeaderCommand) -> bool:

@@ -193,11 +193,11 @@ class LocalHalts:
                 request_id, encode(Halt(halt.id, halt.reason, halt.origin), self._callers.get(halt_id))
             )
         except (NoQuorum, Busy, OutcomeUnknown) as error:
-            log.debug("the halt %s is not logged yet: %s", halt_id, error)
+            log.debug("the halt %s is not in the replicated log yet: %s", halt_id, error)
             return
         if not outcome.result.get("ok"):
             self._request_ids.pop(halt_id, None)
-            log.warning("the cluster refused the halt %s, this peer still obeys it: %s", halt_id, outcome.result)
+            log.warning("the cluster refused the halt %s, but this peer still obeys it: %s", halt_id, outcome.result)
 
     async def _wait_until_durable(self, halt_id: str) -> None:
         """Wait until the halt would survive a crash: it is in the log or, without a quorum, in the file."""

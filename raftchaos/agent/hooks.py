@@ -92,7 +92,7 @@ class HookRunner:
                 try:
                     await self._peer.propose(command)
                 except RaftchaosError as error:
-                    log.warning("the call of the hook %s is not recorded yet: %s", key, error.message)
+                    log.warning("cannot record the result of the hook %s yet: %s", key, error.message)
                     await asyncio.sleep(_PROPOSAL_RETRY_SECONDS)
                     self._wake.set()
 

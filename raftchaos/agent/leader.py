@@ -1,8 +1,8 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-Nodes send pings, and the leader renews their leases with pongs. Before it does, it confirms with a majority that it
-still leads; one such *round* serves all waiting pings. The leader also receives the nodes' samples, on which the
-planner bases its decisions.
+Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
+majority that it still leads; one such *round* serves all waiting pings. The leader also receives the nodes' samples, on
+which the planner bases its decisions.
 
 A *lease* is the time until which a node may keep its faults active. The *planner* computes the commands that advance
 the tasks.
@@ -63,8 +63,8 @@ class Leader:
     """The leader's side of the lease protocol and of planning. It runs on every peer, but acts only on the leader.
 
     A new leader acts only once its own `LeaderStarted` command has been applied locally. By then all commands of
-    earlier leaders have been applied too, and the state machine rejects any that they still propose. A deposed leader
-    discards the state of its term, and its commands are neither forwarded nor retried.
+    earlier leaders have been applied too, and the state machine rejects any further commands from those leaders. A
+    deposed leader discards the state of its term, and its commands are neither forwarded nor retried.
     """
 
     def __init__(self, peer: PeerContext, plan: Planner = plan) -> None:

@@ -25,7 +25,7 @@ class LeaseListener(Protocol):
     """
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """Handle an extension of the lease until `end`, in boot seconds. A new `epoch` means a new lease."""
+        """Handle an extension of the lease until `end`, in seconds since boot. A new `epoch` means a new lease."""
 
     def on_lapsed(self, epoch: int) -> None:
         """Handle the expiry of a lease, which ends everything started or granted under it. Called once per epoch."""
@@ -110,7 +110,7 @@ class LeaseRenewer:
         self._last_ping_failed = not self._peer.bus.send(leader, ping)
 
     def _seconds_until_due(self) -> float:
-        """Return the time until the next ping or the lease's expiry. Timers ignore a suspend, so `run` rechecks."""
+        """Return the time until the next ping or the lease's expiry. Timers stop during system suspend."""
         now = self._peer.clock.boot()
         delay = self._pinged_at + limits.PING_INTERVAL - now
         if delay <= 0:  # A ping is due but cannot be sent. The change that allows it will wake the loop.

@@ -287,7 +287,9 @@ class MembershipManager:
             unregistered_since = {name: unregistered_since.get(name, loop.time()) for name in unregistered}
             for name in unregistered:
                 if loop.time() - unregistered_since[name] >= _ABANDONED_REMOVAL_SECONDS and len(_members(status)) > 1:
-                    LOGGER.warning("%s is no longer a node, but still a member: finishing its removal", name)
+                    LOGGER.warning(
+                        "%s has left the node registry, but is still a Raft member; finishing its removal", name
+                    )
                     with contextlib.suppress(RaftchaosError):  # The next iteration retries.
                         await self._remove(name, "")
 
@@ -337,7 +339,7 @@ def _check_quorum_without(name: str, quorum: Quorum) -> None:
     needed = len(remaining) // 2 + 1
     if reachable < needed:
         raise Refused(
-            f"without {name} only {reachable} of {len(remaining)} voters would be reachable, {needed} are needed",
+            f"without {name} only {reachable} of {len(remaining)} voters would be reachable, but {needed} are needed",
             hint="start the other peers first, or remove one that is down",
         )
 

@@ -19,14 +19,14 @@ _MIN_LOOKUP_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kube
 _REPLACEMENT_TIMEOUT_SECONDS: Final = 60.0
 """The time that Kubernetes gets to restore the number of pods.
 
-After that, the task continues with the pods that exist. If there are none, its next run fails with that reason.
+After that, the task continues with the pods that exist. If there are none, the task's next run fails for lack of pods.
 """
 
 LOGGER = logging.getLogger(__name__)
 
 
 class PodReplacementFinder:
-    """Proposes new target pods for tasks for which the planner is waiting. It acts only on the leader."""
+    """Proposes new target pods for tasks that cannot continue without them. It acts only on the leader."""
 
     def __init__(
         self,
@@ -72,8 +72,8 @@ class PodReplacementFinder:
                 return
             LOGGER.warning("found no replacement for the pods of task=%s: %s", task.id, error.message)
         upcoming = progress.for_next_runs
-        short_steps = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
-        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(upcoming.is_over, short_steps)):
+        steps_missing_pods = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
+        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(upcoming.is_over, steps_missing_pods)):
             return
         try:
             await self._peer.write(ReplacePods(term, task.id, pods, progress.last_ended_ms))

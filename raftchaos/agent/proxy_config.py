@@ -49,7 +49,7 @@ class ProxyConfig:
     """The actual listen address."""
     upstream: str
     certificate: str = ""
-    """See `TlsFiles` for this field and the next four."""
+    """The path of the certificate shown to clients. `TlsFiles` documents this field and the next four."""
     key: str = ""
     ca: str = ""
     client_certificate: str = ""
@@ -57,8 +57,9 @@ class ProxyConfig:
     called: str = ""
     """The proxy's name in the toxiproxy API, or empty if it was neither created nor moved through that API."""
     own_certificate: str = ""
-    """See `ProxyRecord` for this field and the next."""
+    """The certificates (PEM) that clients must trust, if this peer has generated the proxy's certificate."""
     cluster: str = ""
+    """The host and port range of the proxies for a clustered upstream's servers, or empty for a single server."""
 
     @property
     def server_proxies(self) -> dict[str, str]:
@@ -89,7 +90,8 @@ def validate_proxy(config: ProxyConfig) -> None:
             raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
     if config.cluster and files.certificate == AUTO_CERTIFICATE:
         raise UsageError(
-            f"found the certificate {AUTO_CERTIFICATE} for a cluster, expected a file: its servers have many names"
+            f"a cluster needs a certificate file instead of {AUTO_CERTIFICATE}, "
+            "because its servers have different names"
         )
     listen_host, listen_port = parse_address(listen, any_port=True)
     upstream_host, upstream_port, https = parse_service(upstream)
@@ -97,28 +99,27 @@ def validate_proxy(config: ProxyConfig) -> None:
         upstream_host, upstream_host
     )
     if listen_port == upstream_port and is_same_host:
-        raise UsageError(
-            f"found {listen} as the address of both the proxy and its service, expected two different ones"
-        )
+        raise UsageError(f"the proxy and its service must have different addresses, but both are {listen}")
     if files.tls:
         _validate_inner_tls(config)
     if files.certificate != AUTO_CERTIFICATE:
         check_certificate(files.certificate, files.key)
     elif files.key or not https or is_ip_address(upstream_host):
         raise UsageError(
-            f"found the certificate {AUTO_CERTIFICATE} for {upstream}, expected https:// and a host name, without a key"
+            f"cannot use the certificate {AUTO_CERTIFICATE} for {upstream}: "
+            "the service must have https:// and a host name, and no key may be given"
         )
     elif not is_loopback(listen_host) or listen_port != upstream_port:
         raise UsageError(
             f"found {listen}, expected a loopback address with the port {upstream_port}, "
             f"such as 127.1.0.1:{upstream_port}",
-            hint=f"`raftchaos exec` lets programs find {upstream_host} at the proxy, "
-            "always with the port of the service",
+            hint=f"`raftchaos exec` resolves {upstream_host} to the proxy's address, "
+            "but programs still connect to the service's port",
         )
     if https:
         check_upstream_tls_files(files.ca, files.client_certificate)
     elif files.ca or files.client_certificate:
-        raise UsageError(f"found files for TLS with the service {upstream}, expected https://{upstream}")
+        raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
 
 
 def _validate_inner_tls(config: ProxyConfig) -> None:
@@ -127,19 +128,21 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
         raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS_MODES)}")
     if config.cluster or config.upstream.startswith(HTTPS):
         upstream = "a cluster" if config.cluster else config.upstream
-        raise UsageError(f"found tls {tls} for {upstream}, expected it only for HOST:PORT of one PostgreSQL or MySQL")
+        raise UsageError(
+            f"cannot use tls {tls} for {upstream}: the service must be the HOST:PORT of one PostgreSQL or MySQL server"
+        )
     if tls == "refuse" and config.certificate:
-        raise UsageError("found tls refuse with a certificate, expected none; starttls would use it")
+        raise UsageError("tls refuse takes no certificate; remove the certificate, or use tls starttls")
     if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
         raise UsageError(
-            "found tls starttls without the file of a certificate, expected certificate and key",
-            hint="for clients that only require TLS any will do: "
+            "tls starttls requires certificate and key files",
+            hint="if clients do not verify the certificate, a self-signed one is enough: "
             "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
         )
 
 
 async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
-    """Call a function that resolves `address`, in a thread if it has a host name, whose lookup may take seconds."""
+    """Call a function that resolves `address`. Use a thread for a host name, because its lookup may take seconds."""
     if is_ip_address(parse_address(address, any_port=True)[0]):
         return function(*arguments)
     return await asyncio.to_thread(function, *arguments)
@@ -149,8 +152,8 @@ def listen_on(address: str) -> socket.socket:
     """Return a non-blocking listening socket. At `[::]` it also accepts IPv4.
 
     Raises:
-        HostEnvironmentError: If that fails. Unless resolution failed, the details hold the numeric `address` and the
-            system's `reason`.
+        HostEnvironmentError: If the address cannot be resolved or bound. In the latter case, the error's details hold
+            the numeric `address` and the system's `reason`.
     """
     family, sockaddr = resolve_listen_address(address)
     sock = None
@@ -167,13 +170,16 @@ def listen_on(address: str) -> socket.socket:
         if sock is not None:
             sock.close()
         reason = error.strerror or str(error)
-        hint = "choose an address that this machine has; to list them: `ip -brief address`"
+        hint = "choose one of this machine's addresses; to list them: `ip -brief address`"
         if error.errno == errno.EADDRINUSE:
             hint = (
-                f"choose another port, or end the process that has it; to find that: `ss -ltnp sport = :{sockaddr[1]}`"
+                "choose another port, or stop the process that uses this one; "
+                f"to find the process: `ss -ltnp sport = :{sockaddr[1]}`"
             )
         elif error.errno == errno.EACCES:
-            hint = f"let all users listen there: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
+            hint = (
+                f"allow all users to listen on this port: sudo sysctl net.ipv4.ip_unprivileged_port_start={sockaddr[1]}"
+            )
         raise HostEnvironmentError(
             f"cannot listen on {address}: {reason}",
             hint=hint,

@@ -1,13 +1,13 @@
 """Manages the proxies of this node: their stored configuration and their listening sockets.
 
-The main process owns each socket and passes a copy to the proxy process, so that a restart of that process drops
+The main process owns each socket and passes a copy to the proxy process, so that a restart of the proxy process drops
 connections but keeps the port. A restarted main process takes the sockets back from a proxy process that survived.
 
 In this module, a *cluster* is an upstream with several servers, such as Kafka. It has one primary proxy, and one
 *server proxy* for each server.
 
 `ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists them, so that other peers
-know the impact of losing this one.
+know the impact of losing this node.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class ProxyManager:
             control: The client of the proxy process.
             in_use: Returns whether a run uses a target such as `proxy:payments`.
             on_change: Called when a proxy is added or removed.
-            forbidden_ports: Passed on to `ClusterSpec`.
+            forbidden_ports: The peer's own ports, which are passed on to `ClusterSpec`.
 
         Raises:
             DataCorrupt: If the file of proxies is damaged.
@@ -92,7 +92,8 @@ class ProxyManager:
     def problems(self) -> list[str]:
         """Return a message for each stored proxy that could not listen at startup."""
         return [
-            f"the proxy {name} does not serve: free its port and restart the peer, or `raftchaos proxy remove {name}`"
+            f"the proxy {name} is not listening: free its port and restart the peer, "
+            f"or run `raftchaos proxy remove {name}`"
             for name in self._unavailable
         ]
 
@@ -134,9 +135,9 @@ class ProxyManager:
                     configured_names.add(name)
                     await self._configure(config, inherited)
                 if len(self.names()) > limits.MAX_PROXIES:
-                    raise UsageError(f"found {len(self.names())} proxies, at most {limits.MAX_PROXIES} are allowed")
+                    raise UsageError(f"found {len(self.names())} proxies, but at most {limits.MAX_PROXIES} are allowed")
                 if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
-                    raise UsageError(f"found the proxy {duplicates[0]}, which is the name of a part of a cluster, too")
+                    raise UsageError(f"the proxy name {duplicates[0]} is also used for a part of a cluster")
                 for name in sorted(self._configs):
                     try:
                         await self._start(self._configs[name], inherited)
@@ -184,7 +185,7 @@ class ProxyManager:
         Args:
             files: The fields of `TlsFiles`. The files are reloaded whenever they change.
             called: The proxy's name in the toxiproxy API.
-            cluster: See `ProxyRecord`.
+            cluster: The host and port range for the server proxies, or empty for a single server.
             keep: If false, the proxy is not written to disk until the next `save`.
 
         Raises:
@@ -212,7 +213,8 @@ class ProxyManager:
             names = self.names()
             if duplicates := [new_name for new_name in (name, *requested.server_proxies) if new_name in names]:
                 raise Conflict(
-                    f"the proxy {duplicates[0]} already exists, and those of a cluster are called NAME-1 and so on"
+                    f"the proxy {duplicates[0]} already exists (the proxies for a cluster's servers are named "
+                    "NAME-1, NAME-2 and so on)"
                 )
             if len(names) + len(requested.server_proxies) >= limits.MAX_PROXIES:
                 raise Refused(f"this node already has {len(names)} proxies; the maximum is {limits.MAX_PROXIES}")
@@ -347,9 +349,9 @@ class ProxyManager:
             count = proxy.stats.active if proxy.stats else 0
             if count or proxy.name in recently_used:
                 noun = "connections" if count > 1 else "connection"
-                connections = f", and {count} {noun} with it" if count else ""
+                connections = f", closing {count} {noun}" if count else ""
                 warnings.append(
-                    f"the proxy {proxy.name} at {proxy.listen} ends with this peer{connections}: "
+                    f"the proxy {proxy.name} at {proxy.listen} stops when this peer exits{connections}: "
                     f"point your service at {proxy.upstream} again"
                 )
         return warnings
@@ -401,7 +403,7 @@ class ProxyManager:
             await self._control.remove_proxy(name)
 
     async def _stop_or_restore(self, config: ProxyConfig) -> None:
-        """Stop a proxy. If the proxy process does not answer, restore it so that the next process serves it again."""
+        """Stop a proxy. If the proxy process does not answer, re-add the proxy so that the next process serves it."""
         try:
             await self._stop(config)
         except RaftchaosError:

@@ -6,7 +6,8 @@ A planned run names a node or is *offered* to any node. A node requests the run,
 then injects its faults. A grant is valid only during the lease epoch in which the node first saw it.
 
 A *run* is one step of a task on one node. An *epoch* identifies one uninterrupted lease from the leader, and an
-*incarnation* is one start of the peer. Each of the model-checked rules for runs appears here exactly once.
+*incarnation* is one start of the peer. The rules for runs are model-checked, and each is implemented exactly once in
+this module.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class View:
     """This node's registry entry, or None if the entry does not belong to this incarnation."""
     state: ClusterState
     now: float
-    """The current time in boot seconds."""
+    """The current time in seconds since boot."""
     lease_epoch: int
     lease_seconds_left: float
     """The remaining time of the lease. It is zero or negative if there is no lease."""
@@ -105,13 +106,13 @@ class View:
     reverted: Mapping[str, Effects] = field(default_factory=dict)
     """The runs that the undo journal marks as reverted, with their effects."""
     one_shot_injected: Mapping[str, bool] = field(default_factory=dict)
-    """The one-shot runs that were certainly (True) or possibly (False) injected."""
+    """The runs whose faults act only once, and whether each was certainly (True) or possibly (False) injected."""
     ended_early: Mapping[str, str] = field(default_factory=dict)
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
     unfinished: frozenset[str] = frozenset()
     """The runs that have an open record in the undo journal."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
-    """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease is not running."""
+    """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease has ended."""
     offered_at: Mapping[RunId, float] = field(default_factory=dict)
     """The time at which each offered run was first seen."""
 
@@ -189,7 +190,8 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
     if view.is_halting:
         yield Revert(local.id, RunStatus.INTERRUPTED, view.halt_reason)
     elif str(local.id) in view.reverted or not view.has_lease or local.lease_epoch != view.lease_epoch:
-        # If the undo journal marks the run as reverted, the reaper saw the lease expire and reverted it.
+        # If the undo journal marks the run as reverted, the reaper (the watchdog process) has reverted the run because
+        # the lease expired.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif not view.replayed:
         return

@@ -30,9 +30,9 @@ class Registration:
         Args:
             peer: The context of this peer.
             describe: Returns the current description of the node.
-            clean: Returns whether the previous reaper has exited, the undo journal has no open record, and the cluster
-                knows how the previous runs ended. Registering earlier would declare faults reverted that may still be
-                active.
+            clean: Returns whether the previous reaper (the watchdog process that reverts faults) has exited, the undo
+                journal has no open record, and the cluster knows how the previous runs ended. Registering earlier would
+                declare faults reverted that may still be active.
         """
         self._peer = peer
         self._describe = describe

@@ -48,7 +48,7 @@ class LocalRun:
     """The epoch of the lease under which the run started. The run must not outlive that lease."""
     phase: LocalRunPhase = LocalRunPhase.STARTING
     started_at: float = 0.0
-    """The time, in boot seconds, at which all faults had been injected."""
+    """The time, in seconds since boot, at which all faults had been injected."""
     status: RunStatus | None = None
     """The final status, which is set when reverting begins."""
     reason: str = ""
@@ -58,7 +58,10 @@ class LocalRun:
     problem: str = ""
     """The error of the latest failed attempt to revert."""
     end_reported: bool = False
-    """Whether the cluster has answered the final report, which supplies the effects of a run that it ended itself."""
+    """Whether the cluster has answered the final report.
+
+    The report is needed even if the cluster has already ended the run, because it carries the run's effects.
+    """
     irreversible: bool = False
     """Whether the faults act once and leave nothing to revert.
 

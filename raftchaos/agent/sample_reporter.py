@@ -2,7 +2,8 @@
 
 `SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of its proxies,
 which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the requests
-that arrive at proxies, and the anomalies that the analyst finds. The leader evaluates them all.
+that arrive at proxies, and the anomalies that the *analyst*, a child process, detects. The leader evaluates all
+samples.
 
 Samples are numbered, kept until no task is left, and resent until acknowledged; a new leader gets them all.
 """

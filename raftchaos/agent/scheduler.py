@@ -69,16 +69,21 @@ class Scheduler:
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.when, schedule.next_ms, now_ms)
-        # This peer may lack a time zone or syntax that the peer that accepted the schedule supports.
+        # Another peer accepted the schedule, and may support a time zone or syntax that this one lacks.
         except (ValueError, KeyError) as error:
             if self._logged_unreadable.get(name) != schedule.when:
-                message = "this peer cannot compute when the schedule %s is due (%s); it waits for another leader"
+                message = (
+                    "this peer cannot compute when the schedule %s is due (%s); "
+                    "the schedule will not fire until another peer leads"
+                )
                 LOGGER.error(message, name, error)
             self._logged_unreadable[name] = schedule.when
             return
         late_seconds = (now_ms - last_due_ms) / 1000
         skip_reason = (
-            f"it was due {late_seconds:.0f} s ago, when it could not start" if late_seconds > deadline_seconds else ""
+            f"it was due {late_seconds:.0f} s ago and missed its starting deadline"
+            if late_seconds > deadline_seconds
+            else ""
         )
         orchestration = None
         try:
@@ -86,7 +91,7 @@ class Scheduler:
                 orchestration = await self._resolve_pods(schedule.orchestration)
         except ApiServerFailed as error:  # The API server may be restarting, so retry until the deadline.
             if self._logged_pod_failures.get(name) != schedule.next_ms:
-                LOGGER.warning("the schedule %s is due and waits for its pods: %s", name, error.message)
+                LOGGER.warning("the schedule %s is due, but its pods cannot be listed yet: %s", name, error.message)
             self._logged_pod_failures[name] = schedule.next_ms
             return
         except RaftchaosError as error:
@@ -99,7 +104,7 @@ class Scheduler:
         try:
             await self._peer.propose(command)
         except RaftchaosError as error:  # The next iteration or the next leader retries.
-            LOGGER.warning("the schedule %s is due and could not start: %s", command.name, error.message)
+            LOGGER.warning("the schedule %s is due, but could not start: %s", command.name, error.message)
 
 
 def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:

@@ -25,7 +25,7 @@ class _LastRequest:
     refused_ms: int = 0
     """The time at which a request from any node was last refused, according to the replicated state."""
     noticed_at: float = -math.inf
-    """The time, in boot seconds, at which this node first saw that value of `refused_ms`."""
+    """The time, in seconds since boot, at which this node first saw that value of `refused_ms`."""
 
 
 class StartThrottle:

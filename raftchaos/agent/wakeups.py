@@ -33,9 +33,10 @@ def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> 
 
 
 async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
-    """Wait until the event is set. If `seconds` pass first, set it.
+    """Wait until the event is set. If `seconds` pass first, set the event.
 
-    A peer does this many times per second, and it is much cheaper than `asyncio.timeout`, which cancels the task.
+    A peer waits like this many times per second, and a timer is much cheaper than `asyncio.timeout`, which cancels the
+    task.
     """
     timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, event.set)
     try:

@@ -40,10 +40,11 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
         if der_fingerprint(certificate) == expected_fingerprint:
             return ssl.DER_cert_to_PEM_cert(certificate).encode()
     raise Refused(
-        f"{host}:{port} does not belong to the cluster of the token: it has no CA with the fingerprint "
+        f"{host}:{port} does not belong to the token's cluster: the server has no CA with the fingerprint "
         f"{expected_fingerprint[:16]}…; nothing was sent to it",
-        hint="if its CA was replaced, run `raftchaos ca show` on one of its machines, put that fingerprint after the @ "
-        "of an API token, and make a new join token; otherwise another server intercepts the connection",
+        hint="if the cluster's CA was replaced, run `raftchaos ca show` on a peer's machine, put the fingerprint "
+        "that it prints after the @ in your API token, and create a new join token; "
+        "otherwise another server is intercepting the connection",
     )
 
 

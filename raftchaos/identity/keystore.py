@@ -44,7 +44,7 @@ class Keystore:
         try:
             self.path.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
-            raise HostEnvironmentError(f"cannot make {self.path}: {error.strerror}") from error
+            raise HostEnvironmentError(f"cannot create {self.path}: {error.strerror}") from error
         check_private_directory(self.path)
 
     # ---- the peer's own certificate

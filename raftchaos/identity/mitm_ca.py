@@ -23,7 +23,8 @@ from raftchaos.identity.tls_termination import defective_certificate_path
 _TRUSTED_DEFECTS: Final = ("", "expired", "wrongName")
 """The defects of the certificates that programs trust. The empty string stands for the valid certificate.
 
-Programs must trust these defective certificates, or they would only report an unknown authority.
+Programs must trust these defective certificates. Otherwise a program would report an unknown authority instead of the
+intended defect.
 """
 _UNTRUSTED_DEFECTS: Final = ("unknownAuthority", "incompleteChain")
 CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS[1:], *_UNTRUSTED_DEFECTS)

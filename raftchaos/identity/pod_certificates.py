@@ -55,7 +55,7 @@ def create_in_volume(volume: Path, hosts: Sequence[str], authorities: bytes) -> 
 def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
     """Return the content of a host's files in a pod's volume by name, or an empty dict if any is missing.
 
-    The pod controls the volume, so symbolic links are not followed: one could point to a key of this peer.
+    The pod controls the volume, so symbolic links are not followed: a link could point to a key of this peer.
     """
     host_file = Path(f"{host}.pem")
     names = [

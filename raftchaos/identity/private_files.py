@@ -43,6 +43,6 @@ def _check_permissions(path: Path, expected_mode: int, forbidden_bits: int = 0o0
     if mode & forbidden_bits:
         raise HostEnvironmentError(
             f"{path} holds secrets and has the mode {mode:04o}, expected {expected_mode:04o}: "
-            "others may read or replace it",
+            "other users may be able to read or replace it",
             hint=f"chmod {expected_mode:o} {quoted_path}",
         )

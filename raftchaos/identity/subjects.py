@@ -45,8 +45,8 @@ def parse_subject_uri(uri: str) -> Subject | None:
 def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
     """Return the subject of a verified certificate from `getpeercert()`, or None if it has no valid subject.
 
-    A raftchaos URI takes precedence over DNS names, because a peer chooses those itself. A certificate with several
-    such URIs has no valid subject.
+    A raftchaos URI takes precedence over DNS names, because a peer chooses its own DNS names. A certificate with
+    several such URIs has no valid subject.
     """
     if not certificate:
         return None
@@ -64,7 +64,7 @@ def peer_mismatch(subject: Subject | None, *, cluster: str, name: str, directory
     If `directory` is None, any data directory is accepted.
     """
     if subject is None or subject.kind != PEER:
-        return "its certificate is not a peer's"
+        return "its certificate is not a peer certificate"
     if name not in subject.names:
         return f"its certificate is for {', '.join(subject.names[:3])}, but it claims to be {name}"
     if subject.cluster and subject.cluster != cluster:

@@ -26,8 +26,15 @@ _EXPLANATIONS: Final = (
         "EXPIRED",
         "the other side says that our certificate has expired; this machine's clock says {clock}: compare clocks",
     ),
-    ("BAD_CERTIFICATE", "the other side refuses our certificate; if it is new, compare clocks: this one says {clock}"),
-    ("UNKNOWN_CA", "the other side does not trust the CA of our certificate: it belongs to another cluster"),
+    (
+        "BAD_CERTIFICATE",
+        "the other side refuses our certificate; if the certificate is new, compare clocks: "
+        "this machine's clock says {clock}",
+    ),
+    (
+        "UNKNOWN_CA",
+        "the other side does not trust the CA of our certificate: the two sides belong to different clusters",
+    ),
     ("CERTIFICATE_REQUIRED", "the other side requires a certificate"),
     ("WRONG_VERSION", _NO_TLS_EXPLANATION),
     ("RECORD_LAYER", _NO_TLS_EXPLANATION),
@@ -93,9 +100,9 @@ def _trusts_only_cluster_cas(context: ssl.SSLContext) -> bool:
 def _ignore_dates(context: ssl.SSLContext) -> None:
     """Disable the check of validity dates for the cluster's own CAs, so that a wrong clock cannot partition peers.
 
-    This is only for code that knows the replicated state, which decides whose certificates are valid: those of members
-    and listed tokens, but not of removed nodes. Certificates from the user's own CA are still checked, because nothing
-    else ends their validity.
+    Use this only where the replicated state is available, because that state then determines validity: the certificates
+    of members and listed tokens are valid, and those of removed nodes are not. Certificates from the user's own CA are
+    still checked, because nothing else ends their validity.
     """
     if _trusts_only_cluster_cas(context):
         context.verify_flags |= _X509_V_FLAG_NO_CHECK_TIME

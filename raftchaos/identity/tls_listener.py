@@ -126,7 +126,7 @@ class TlsListener:
             return
         sock.setblocking(False)
         if len(self._handshakes) >= self._max_handshakes:
-            self._abort_oldest_handshake("too many connections that do not finish their handshake")
+            self._abort_oldest_handshake("too many connections have not finished their handshake")
         task = loop.create_task(self._handshake(sock, address))
         self._sockets_before_handshake.add(sock)
         self._handshakes[task] = address

@@ -24,7 +24,7 @@ def check_certificate(certificate: str, key: str) -> None:
     Raises UsageError or HostEnvironmentError, which name the unusable file.
     """
     if bool(certificate) != bool(key):
-        raise UsageError("found only one of certificate and key, expected both or neither")
+        raise UsageError("certificate and key must be given together: set both or neither")
     if certificate:
         load_chain(_create_context(), certificate, key)
 
@@ -76,7 +76,7 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
     """The callback for a client that rejects the certificate.
 
     A client that pins certificates disconnects silently after the handshake. In that case, the owner of the connection
-    must call this.
+    must invoke this callback.
     """
     host = ""
     """The server name that the client requested (SNI)."""
@@ -135,4 +135,4 @@ class TlsTermination:
             load_chain(_create_context(), *self._files)
             load_chain(self.context, *self._files)
         except RaftchaosError as error:
-            log.error("a proxy keeps its previous certificate: %s", error)
+            log.error("cannot reload a proxy's certificate, so it keeps the previous one: %s", error)

@@ -35,7 +35,9 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=trusted)
     except OSError as error:
         reason = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
-        raise UsageError(f"the CAs of {ca} cannot be used: {reason}", hint="expected certificates in PEM") from None
+        raise UsageError(
+            f"the CA certificates in {ca} cannot be used: {reason}", hint="expected certificates in PEM"
+        ) from None
     context.set_alpn_protocols(protocol.split())
     if certificate:
         load_chain(context, certificate, certificate)

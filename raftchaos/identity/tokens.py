@@ -72,7 +72,7 @@ def token_reference(text: str) -> str:
         return parse_join_token(text).id
     if not is_name(text):
         raise UsageError(
-            "expected the name or id of a token (the text found is not shown: it may be a secret)",
+            "expected the name or id of a token (the given text is not shown because it may be a secret)",
             hint=InspectWith("raftchaos token list", "names and ids"),
         )
     return text
@@ -131,8 +131,8 @@ def join_token_id(public_key: bytes) -> str:
 def parse_join_token(text: str) -> JoinToken:
     """Parse a join token. Raises UsageError, which does not quote the text."""
     invalid_token_error = UsageError(
-        "found no join token, expected rcj1.FINGERPRINT.SECRET",
-        hint="`raftchaos token create --join` on a peer's machine prints one",
+        "invalid join token, expected rcj1.FINGERPRINT.SECRET",
+        hint="run `raftchaos token create --join` on a peer's machine to get a token",
     )
     parts = text.strip().split(".")
     if len(parts) != 3 or parts[0] != JOIN_PREFIX or not re.fullmatch(r"[0-9a-f]{64}", parts[1]):

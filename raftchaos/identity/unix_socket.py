@@ -107,7 +107,7 @@ def runtime_directory() -> Path:
 
 
 def is_listening(socket_path: Path) -> bool:
-    """Return whether a process listens on a Unix socket, without blocking. A killed one leaves a stale file."""
+    """Return whether a process listens on a Unix socket, without blocking. A killed process leaves a stale file."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         try:
@@ -147,8 +147,8 @@ def unpublish_socket(socket_path: Path) -> None:
 def _remove_stale_sockets(folder: Path) -> None:
     """Remove the sockets of killed peers.
 
-    Sockets for the default address stay until a peer uses it again. They tell a client that names no peer that the
-    default peer was killed.
+    Sockets for the default address stay until a peer uses it again. From such a stale socket, a client that uses the
+    default address can tell that its peer was killed.
     """
     for file in sorted(folder.glob("*.sock")):
         if file.is_symlink():

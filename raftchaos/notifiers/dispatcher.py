@@ -55,7 +55,7 @@ class NoticeDispatcher:
         self._proposed_ids: list[str] = []
         """The IDs in the last proposed command."""
         self._proposed_at = float("-inf")
-        self._last_attempted_position = (0, 0)
+        self._last_attempted_position = (0, 0)  # The log index and event number of the notice that was tried last.
         self._backoff = Backoff(limits.NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
@@ -100,7 +100,7 @@ class NoticeDispatcher:
             self._meter.notified(self._notifier.type, "failed")
             delay = self._backoff.next()
             log.warning(
-                "the notifier %s did not receive %s (%s): %s; trying again in %g s",
+                "the notifier %s could not deliver %s (%s): %s; trying again in %g s",
                 self._notifier.name,
                 notice.id,
                 notice.kind,

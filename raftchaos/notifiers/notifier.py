@@ -93,7 +93,7 @@ class Notifier:
             ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
-            failure = replace(failure, redirect=HIDDEN)  # It may repeat the receiver's URL, which may be a secret.
+            failure = replace(failure, redirect=HIDDEN)  # The redirect may reveal the receiver's secret URL.
         if failure is not None:
             raise DeliveryError(describe_failure(failure))
 
@@ -119,6 +119,6 @@ def _read_secret(settings: NotifierSettings) -> bytes:
         raise HostEnvironmentError(
             f"the secret of {subject} in {path} has {len(secret)} bytes, "
             f"expected {_MIN_SECRET_BYTES} to {_MAX_SECRET_BYTES}",
-            hint="`openssl rand -hex 32` makes a good one",
+            hint="`openssl rand -hex 32` generates a suitable secret",
         )
     return secret

@@ -1,7 +1,7 @@
 """The admission webhook, which checks resources when they are applied and records who applied them.
 
-It is a mutating webhook, because only those run before the API server validates a resource against its schema. Users
-therefore see all problems at once, with the same messages as from `raftchaos validate`.
+It is a mutating webhook, because only mutating webhooks run before the API server validates a resource against its
+schema. Users therefore see all problems at once, with the same messages as from `raftchaos validate`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import analyze_experiment, check_policy, check_scenario
 
 _HTTP_UNPROCESSABLE: Final = 422
-_DEFERRED_CHECK_WARNING: Final = "Kubernetes could not be queried about it now, so it is checked when it begins"
+_DEFERRED_CHECK_WARNING: Final = "the API server could not be queried, so the experiment will be checked when it starts"
 
 
 class AdmissionWebhook:
@@ -62,7 +62,7 @@ class AdmissionWebhook:
         response = _response_if_unchanged(request)
         if response is None:
             if not is_name(request["object"]["metadata"]["namespace"]):
-                raise ValueError("found an invalid namespace name")
+                raise ValueError("invalid namespace name")
             response = await self._cpu_budget.run(request["userInfo"]["username"], self._check_resource(request, key))
         return {
             "apiVersion": review["apiVersion"],

@@ -132,7 +132,7 @@ class ApiServerClient:
                             )
                         yield event["type"], event["object"]
                     if len(partial_line) > _MAX_EVENT_BYTES:
-                        raise ApiServerFailed(f"found an event of more than {_MAX_EVENT_BYTES} bytes")
+                        raise ApiServerFailed(f"a watch event is larger than {_MAX_EVENT_BYTES} bytes")
         except (aiohttp.ClientError, OSError) as error:
             raise self._blocking_client.connection_error(
                 _TIMEOUT_MESSAGE if isinstance(error, TimeoutError) else describe_request_error(error)

@@ -2,7 +2,7 @@
 
 The API server reveals the user only to the admission webhook, which records the user in the applied-by annotation. Any
 editor of the resource can write that annotation, so it is signed with an HMAC. The key is the secret part of the
-webhook's URL path. The operators generate it, and only Kubernetes administrators can read it.
+webhook's URL path. The operators generate the key, and only Kubernetes administrators can read it.
 
 `ExperimentAuthorizer` asks the API server whether that user may affect the experiment's pods and nodes.
 """
@@ -37,8 +37,8 @@ with the same name. The two times come from different clocks.
 """
 
 _UNKNOWN_USER_MESSAGE: Final = (
-    "it is unknown who applied it, since no operator reviewed it then or its scenarios were changed since: so it may "
-    "touch only pods of its own namespace"
+    "the experiment may affect only pods in its own namespace, because it is unknown who applied it: "
+    "no operator reviewed it at the time, or its scenarios have changed since"
 )
 
 

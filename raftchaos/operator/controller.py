@@ -71,7 +71,7 @@ _WARNING_PHASES: Final = frozenset(
 )
 
 _TRANSIENT_ERRORS: Final = (Unreachable, NoQuorum, OutcomeUnknown, Busy)
-_NO_QUORUM_MESSAGE: Final = "no cluster with a quorum responds"
+_NO_QUORUM_MESSAGE: Final = "the raftchaos cluster is unreachable or has no quorum"
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +104,7 @@ class ExperimentController:
         self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected)
         self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
         self._deferred_until: dict[tuple[str, str], float] = {}
-        """The time until which a resource is skipped, by its version, so that any change to it ends the delay."""
+        """The time until which each resource is skipped. The key is its version, so any change ends the delay."""
         self._cluster_errors = DeduplicatingErrorLog()
         self._resource_errors = DeduplicatingErrorLog()
         self._outage_message = ""
@@ -196,13 +196,16 @@ class ExperimentController:
         if action is ReconcileAction.RELEASE:
             await self._remove_finalizer(resource)
         elif action is ReconcileAction.REJECT_COPY:
-            annotation = f"the annotation {TASK_ANNOTATION} of one that ran before"
+            annotation = f"the annotation {TASK_ANNOTATION} of an experiment that ran before"
             await self._mark_not_started(
-                resource, f"it has {annotation}, as from a backup; to run it, create it without"
+                resource,
+                f"the resource has {annotation}, probably from a backup; to run it, create it without that annotation",
             )
         else:
             await self._mark_not_started(
-                resource, f"it was found more than {START_DEADLINE_SECONDS / 60:g} minutes after it was created"
+                resource,
+                f"the operator first saw the resource more than {START_DEADLINE_SECONDS / 60:g} minutes after "
+                "it was created",
             )
 
     async def _report_outage(self, resource: ExperimentResource) -> None:
@@ -214,7 +217,9 @@ class ExperimentController:
             patch_command = (
                 f"kubectl -n {resource.metadata['namespace']} patch chaos {resource.metadata['name']} --type=merge -p"
             )
-            message += f"""; if its peers are gone for good: {patch_command} '{{"metadata":{{"finalizers":null}}}}'"""
+            message += (
+                f"""; if the peers are permanently gone, run: {patch_command} '{{"metadata":{{"finalizers":null}}}}'"""
+            )
         if (phase, message) != (status.phase, status.message):
             await self._write_status(resource, status.updated(self._clock.wall(), phase=phase, message=message))
 
@@ -271,7 +276,7 @@ class ExperimentController:
             task: TaskRow | None = await self._client.submit(
                 experiment, scenarios=scenarios, task_id=resource.task_id, mandate=impersonation
             )
-        except Conflict:  # It was accepted before its scenarios changed, or it ended long ago.
+        except Conflict:  # The task was accepted before its scenarios changed, or ended long ago.
             task = None
         except (InvalidDocument, Refused, UsageError) as error:
             now = self._clock.wall()
@@ -285,7 +290,7 @@ class ExperimentController:
         await self._mirror_task(resource, task)
 
     async def _is_frozen(self, now: float) -> bool:
-        """Return whether a freeze forbids experiments now. A resource waits for its end until the start deadline."""
+        """Return whether a freeze forbids experiments now. A resource waits out a freeze until its start deadline."""
         return any(freeze.from_ms <= now * 1000 < freeze.to_ms for freeze in await self._client.freezes())
 
     async def _mirror_task(
@@ -302,13 +307,14 @@ class ExperimentController:
             task = task or await self._client.task(resource.task_id, strong=True)
         except NotFound:
             if not past_deadline:
-                message = "the cluster does not know its task: it ended long ago, or the cluster was created anew"
+                message = "the cluster does not know this task: the task ended long ago, or the cluster was recreated"
                 await self._write_status(
                     resource, resource.status.updated(now, phase=ResourcePhase.LOST, message=message)
                 )
             elif await self._consume_task_id(resource):
                 await self._mark_not_started(
-                    resource, f"no cluster accepted it within {START_DEADLINE_SECONDS / 60:g} minutes"
+                    resource,
+                    f"the cluster did not accept the experiment within {START_DEADLINE_SECONDS / 60:g} minutes",
                 )
             return
         status = resource.status.with_task_state(await self._apply_pause_annotation(resource, task), now)
@@ -369,7 +375,7 @@ class ExperimentController:
         return True
 
     async def _mark_not_started(self, resource: ExperimentResource, reason: str) -> None:
-        message = f"{reason}; `kubectl replace --force -f FILE` starts it anew"
+        message = f"{reason}; `kubectl replace --force -f FILE` starts the experiment again"
         await self._write_status(
             resource, ResourceStatus().updated(self._clock.wall(), phase=ResourcePhase.NOT_STARTED, message=message)
         )

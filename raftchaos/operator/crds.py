@@ -26,7 +26,7 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
     },
     "Step": {
         "one of scenario, faults and orchestration": "has(self.scenario) != has(self.faults)",
-        "no orchestration here: `raftchaos run FILE` knows the others of its files": "!has(self.orchestration)",
+        "a step's orchestration field works only with `raftchaos run FILE`": "!has(self.orchestration)",
         "search or ramp, not both": "!has(self.search) || !has(self.ramp)",
         "retries with backoffSeconds": "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)",
         # `else` is reserved in CEL, so it is escaped.
@@ -51,7 +51,7 @@ _VALID_NAME_RULE: Final = {
     NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_PATTERN}$')",
 }
 _IMMUTABLE_SPEC_RULE: Final = {
-    "it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and runs FILE anew": (
+    "it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and starts FILE again": (
         "!has(oldSelf.status) || !has(oldSelf.status.taskId) || self.spec == oldSelf.spec"
         " || (has(oldSelf.status.phase) && oldSelf.status.phase == 'Scheduled')"
     ),
@@ -97,7 +97,7 @@ def _build_crd(
     singular = kind.lower()
     schema: Json = {
         "type": "object",
-        "description": f"{model.__doc__} The same document as in the files of `raftchaos run`.",
+        "description": f"{model.__doc__} This is the same document that `raftchaos run` reads from a file.",
         "required": ["spec"],
         "properties": {
             "apiVersion": {"type": "string"},

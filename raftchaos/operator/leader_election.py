@@ -18,7 +18,7 @@ from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 
 LEASE_SECONDS: Final = 15.0
-"""The time after its last renewal for which a leader is not replaced."""
+"""How long a leader keeps the Lease after its last renewal."""
 _RENEW_INTERVAL_SECONDS: Final = 4.0
 _RELEASE_TIMEOUT_SECONDS: Final = 2.0
 _HTTP_CONFLICT: Final = 409

@@ -19,7 +19,7 @@ class DeduplicatingErrorLog:
         previous_message = self._current_errors.pop(subject, "")
         if not message:
             if previous_message:
-                log.info("solved: %s", previous_message)
+                log.info("resolved: %s", previous_message)
             return False
         self._current_errors[subject] = message
         if message == previous_message:

@@ -63,7 +63,7 @@ async def run_operator(settings: OperatorSettings, client: Client) -> None:
         ):
             await _run_components(settings, server, client, exit_stack)
     except asyncio.CancelledError:
-        log.info("ended; experiments continue")
+        log.info("the operator has stopped; running experiments continue")
 
 
 async def _run_components(

@@ -58,7 +58,7 @@ class OperatorPolicy:
                     origin,
                     ("spec", "safety", name),
                     str(requested),
-                    ForbiddenByPolicy(f"at most {maximum}, which the operator allows"),
+                    ForbiddenByPolicy(f"at most {maximum}, the operator's limit"),
                 )
 
 
@@ -90,12 +90,15 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
         and experiment.limits == SafetyLimits()
         and experiment.mode is CoordinationMode.PARALLEL
     ):
-        yield "all nodes may have faults at the same time: spec.safety.maxNodes limits them"
+        yield "all nodes may have faults at the same time; set spec.safety.maxNodes to limit this"
     if experiment.is_sequential_exploration:
-        yield f"all customers get up to {len(experiment.steps)} successive fault sets: spec.explore.identity is none"
+        yield (
+            f"all customers get up to {len(experiment.steps)} successive fault sets, "
+            "because spec.explore.identity is none"
+        )
     elif experiment.explore is not None and not experiment.explore.look_only:
         if experiment.explore.customers_share == 1:
-            yield "all requests at the entry may get faults: spec.safety.customersPercent limits them"
+            yield "all requests at the entry proxy may get faults; set spec.safety.customersPercent to limit this"
         if any(candidate.everybody for candidate in experiment.explore.candidates):
             yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
     if SELF_HARM in experiment.disarmed_safety_nets:

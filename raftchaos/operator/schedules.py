@@ -46,7 +46,10 @@ class ScheduleReconciler:
         status = resource.status
         refusal: str | None
         if resource.manifest["spec"].get("schedule") is None:
-            refusal = "its schedule was removed and has ended; `kubectl replace --force -f FILE` runs it once"
+            refusal = (
+                "the schedule was removed from the spec and has ended; "
+                "`kubectl replace --force -f FILE` runs the experiment once"
+            )
         else:
             refusal = await self._revocation_message(resource)
         if refusal:
@@ -67,7 +70,7 @@ class ScheduleReconciler:
         except (InvalidDocument, Refused, UsageError) as error:
             refusal = format_refusal(error)
             if status.phase is ResourcePhase.SCHEDULED:
-                refusal += "; its schedule continues unchanged"
+                refusal += "; the existing schedule continues unchanged"
             return ResourceStatus(observed_generation=generation).updated(
                 now, phase=ResourcePhase.REFUSED, message=refusal
             )
@@ -90,7 +93,7 @@ class ScheduleReconciler:
         try:
             await self._authorizer.reauthorize(resource.manifest)
         except Refused as error:
-            return f"{format_refusal(error)}; its schedule has ended"
+            return f"{format_refusal(error)}; the schedule has ended"
         return None
 
     async def delete(self, resource: ExperimentResource, unfinished_tasks: Mapping[str, TaskRow]) -> bool:
@@ -127,7 +130,7 @@ def _describe_schedule(schedule: ScheduleView) -> str:
     elif schedule.suspended:
         message = "suspended"
     else:
-        message = "it is over"
+        message = "no more tasks are scheduled"
     if schedule.firings and schedule.firings[-1].reason:
-        message += f"; last time it started nothing: {schedule.firings[-1].reason}"
+        message += f"; the last firing was skipped: {schedule.firings[-1].reason}"
     return message

@@ -62,8 +62,8 @@ async def serve_https(
         try:
             return web.json_response(await admission.review(json.loads(body), key))
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-            log.warning("found an invalid AdmissionReview: %r", error)
-            raise UsageError("found no AdmissionReview of admission.k8s.io/v1") from error
+            log.warning("received an invalid AdmissionReview: %r", error)
+            raise UsageError("the request is not a valid AdmissionReview (admission.k8s.io/v1)") from error
 
     server = HttpServer(problem_middleware)
     for method, path, handler in (

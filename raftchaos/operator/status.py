@@ -86,12 +86,12 @@ class Condition(SpecModel):
 
     type: Annotated[
         _ConditionType,
-        "Valid: the cluster has accepted it. Progressing: it has not ended. Reverted: none of its faults is active any "
-        "more. Complete: nothing more comes of it, whatever its verdict, also if it was refused.",
+        "Valid: the cluster has accepted the experiment. Progressing: the experiment has not ended. Reverted: none of "
+        "its faults is still active. Complete: the experiment has ended with any verdict, or will never start.",
     ]
-    status: Annotated[Literal["True", "False"], "Whether it is so."]
-    reason: Annotated[str, "The phase that made it so."]
-    last_transition_time: Annotated[Timestamp, "Since when it is so."]
+    status: Annotated[Literal["True", "False"], "Whether the condition holds."]
+    reason: Annotated[str, "The phase that caused the last transition."]
+    last_transition_time: Annotated[Timestamp, "When the condition last changed."]
 
 
 class ResourceStatus(SpecModel):
@@ -99,25 +99,26 @@ class ResourceStatus(SpecModel):
 
     phase: Annotated[
         ResourcePhase | None,
-        "The status of its task; or Waiting for the cluster, Submitting, NotStarted (a copy of one that ran, or "
-        "too old), Refused by the cluster, Lost (the cluster does not know its task any more), Scheduled.",
+        "The status of the experiment's task, or one of: Waiting (the cluster is unavailable), Submitting, NotStarted "
+        "(the resource is too old, or is a copy of one that ran), Refused (by the cluster), Lost (the cluster no "
+        "longer knows the task), Scheduled.",
     ] = None
-    message: Annotated[str | None, "Why, in a sentence."] = None
-    verdict: Annotated[Verdict | None, "What it proved about the service; of a schedule, what its last task did."] = (
-        None
-    )
+    message: Annotated[str | None, "A one-sentence explanation of the phase."] = None
+    verdict: Annotated[
+        Verdict | None, "What the experiment showed about the service. For a schedule, the verdict of its last task."
+    ] = None
     task_id: Annotated[
-        str | None, "Its task in the cluster: `raftchaos task show TASK`; of a schedule, the last that has ended."
+        str | None, "The task's ID, for `raftchaos task show TASK`. For a schedule, the last task that has ended."
     ] = None
     observed_generation: Annotated[int | None, "The generation of the spec that was started."] = None
-    current_step: Annotated[int | None, "The step that runs, from 1."] = None
-    total_steps: Annotated[int | None, "How many steps there are."] = None
-    progress: Annotated[Annotated[int, Meta(ge=0, le=100)] | None, "How much of it is over, in percent."] = None
-    start_time: Annotated[Timestamp | None, "When it began."] = None
-    end_time: Annotated[Timestamp | None, "When it ended."] = None
+    current_step: Annotated[int | None, "The number of the current step, starting at 1."] = None
+    total_steps: Annotated[int | None, "The total number of steps."] = None
+    progress: Annotated[Annotated[int, Meta(ge=0, le=100)] | None, "The experiment's progress, in percent."] = None
+    start_time: Annotated[Timestamp | None, "When the experiment started."] = None
+    end_time: Annotated[Timestamp | None, "When the experiment ended."] = None
     failed_steps: Annotated[list[str] | None, "Names of the steps that failed."] = None
-    affected_pods: Annotated[list[str] | None, "Its pods, as NAMESPACE/NAME."] = None
-    conditions: Annotated[list[Condition], "For `kubectl wait`."] = []
+    affected_pods: Annotated[list[str] | None, "The targeted pods, as NAMESPACE/NAME."] = None
+    conditions: Annotated[list[Condition], "The conditions, for use with `kubectl wait`."] = []
 
     def updated(self, now: float, **fields: Any) -> ResourceStatus:
         """Return a copy with these fields and the resulting conditions. `now` is in seconds since the epoch."""

@@ -20,7 +20,7 @@ from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
 from raftchaos.records.record import Record
 
 _ALL_NAMESPACES: Final = ""
-"""The API server's notation for all namespaces. Faults on nodes need it, because a node has no namespace."""
+"""The API server's notation for all namespaces. Faults on nodes use this scope, because a node has no namespace."""
 _VALIDATOR_POOL: Final = ValidatorPool()
 
 

@@ -1,8 +1,8 @@
 """Maintains the webhook configuration through which the API server and the operators authenticate each other.
 
 Each operator generates a self-signed certificate and adds it to the webhook's `caBundle`. The peers' CA is not used,
-because its clients accept any server that it has signed as a peer. In the other direction, the webhook's URL path
-contains a secret key, which proves that a request comes from the API server.
+because raftchaos clients treat any server with a certificate from that CA as a peer. In the other direction, the
+webhook's URL path contains a secret key, which proves that a request comes from the API server.
 """
 
 from __future__ import annotations
@@ -89,7 +89,8 @@ class WebhookRegistrar:
             if self._certificate_dir is None:
                 self._ensure_certificate(self._hosts or ["localhost"])
             self._error_log.report(
-                WEBHOOK_CONFIG_PATH, f"experiments are not checked when they are applied, but later: {error}"
+                WEBHOOK_CONFIG_PATH,
+                f"cannot register the webhook, so experiments are not checked until they start: {error}",
             )
 
     def is_valid_key(self, key: str) -> bool:
@@ -103,7 +104,8 @@ class WebhookRegistrar:
             if not self._certificate:
                 raise HostEnvironmentError(f"{directory} has no usable tls.crt and tls.key: {error}") from error
             self._error_log.report(
-                str(directory), f"{directory} has no usable tls.crt and tls.key, the old ones stay: {error}"
+                str(directory),
+                f"{directory} has no usable tls.crt and tls.key, so the previous certificate stays in use: {error}",
             )
         else:
             self._certificate = b"loaded"

@@ -1,8 +1,8 @@
 """The composition root: builds a peer from its components, and runs it.
 
-A peer consists of a *main process* and its children: the proxy process, the reaper, the analyst, and the processes for
-probes, loads and document validation. This package is the main process. The logic that acts on the replicated state is
-in `raftchaos.agent`.
+A peer consists of a *main process* and its children: the proxy process, the *reaper* (a watchdog that reverts faults),
+the *analyst* (which records metrics and detects anomalies), and the processes for probes, loads and document
+validation. This package is the main process. The logic that acts on the replicated state is in `raftchaos.agent`.
 
 - Life cycle: `start` locks the data directory and starts the reaper, `main` runs the event loop and handles signals,
   `membership` founds, joins or reopens a cluster, `wiring` connects all components, and `shutdown` detects when the

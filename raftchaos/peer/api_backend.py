@@ -200,7 +200,7 @@ class PeerBackend:
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         """Submit a task. Repeating the same submission has no further effect."""
         outcome = await self.peer.write(SubmitTask(task, orchestration), submission_request_id(task))
-        # A concurrent submission with this task ID has the same request ID, so the outcome may belong to that one.
+        # A concurrent submission with this task ID has the same request ID, so the outcome may be that submission's.
         existing_result = existing_task_result(self.state, task, orchestration)
         raise_for_result(existing_result or outcome.result)
         return outcome

@@ -1,6 +1,8 @@
 """Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
 
-Lease renewals are forwarded to the proxy process, which enforces the lease's expiry by itself.
+The *reaper* is the watchdog process that reverts all faults if the main process dies. The *lease* is the time until
+which this node may keep faults active. Lease renewals are forwarded to the proxy process, which enforces the lease's
+expiry by itself.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ class DriftChecker:
             seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
 
     def _types_in_use(self) -> frozenset[str] | None:
-        """Return the fault types that this incarnation has injected, or None if an earlier one left faults behind."""
+        """Return the fault types in use, or None if an earlier start of the peer left faults behind."""
         injections_by_run = [self._executor.injections(run) for run in self._executor.unfinished_runs()]
         if not all(injections_by_run):
             return None

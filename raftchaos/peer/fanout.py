@@ -31,8 +31,10 @@ class PeerFanout:
         self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
     ) -> FanoutResult:
         """Query these nodes, or all others, and return their responses and the reason for each missing one."""
-        failed_last = sorted(self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED)
-        addresses = {node.name: node.api_address for node in failed_last if node.name != self._peer.name}
+        nodes_with_failed_last = sorted(
+            self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED
+        )
+        addresses = {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
         unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
         recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
         gathered = await self._query_slots.run(
@@ -40,7 +42,7 @@ class PeerFanout:
         )
         return FanoutResult(
             gathered.answers,
-            {**gathered.unanswered, **dict.fromkeys(unknown_nodes, "it is no longer a node of the cluster")},
+            {**gathered.unanswered, **dict.fromkeys(unknown_nodes, "the node is no longer in the cluster")},
         )
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
@@ -58,12 +60,12 @@ class PeerFanout:
         if not recipients:
             return FanoutResult({}, {})
         answers: dict[str, bytes] = {}
-        unanswered = dict.fromkeys(recipients, f"it was not contacted within {limits.FANOUT_TIMEOUT:g} s")
+        unanswered = dict.fromkeys(recipients, f"the node was not contacted within {limits.FANOUT_TIMEOUT:g} s")
         concurrency_limit = asyncio.Semaphore(limits.FANOUT_CONCURRENCY)
 
         async def query_node(client: Client, name: str, address: str) -> None:
             async with concurrency_limit:
-                unanswered[name] = f"it did not respond within {limits.FANOUT_TIMEOUT:g} s"
+                unanswered[name] = f"the node did not respond within {limits.FANOUT_TIMEOUT:g} s"
                 try:
                     body = await client.raw_analytics(
                         path,

@@ -28,9 +28,10 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 class NodeHealth:
     """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
-    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. Two inputs come from the analyst's
-    latest report: the baseline latency, and the severity of the worst anomaly that no fault explains. While the analyst
-    is not running, the last baseline stays valid and the severity is unknown.
+    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. Two inputs come from the latest
+    report of the *analyst*, the child process that detects anomalies: the baseline latency, and the severity of the
+    worst anomaly that no fault explains. While the analyst is not running, the last baseline stays valid and the
+    severity is unknown.
     """
 
     def __init__(

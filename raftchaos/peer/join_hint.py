@@ -34,5 +34,5 @@ async def startup_message(services: PeerServices, settings: PeerSettings) -> str
     return (
         "\nTo add a peer on another machine, whose name or address is HOST (the token is valid for an hour):\n\n"
         f"  {join_command(issued.token, address)}\n\n"
-        "On this machine you need no token. `raftchaos token create --join` makes another one.\n"
+        "On this machine you need no token. `raftchaos token create --join` creates another join token.\n"
     )

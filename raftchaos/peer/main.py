@@ -1,6 +1,7 @@
 """Runs the main process of a peer: its event loop, its signal handling, and its graceful shutdown.
 
-`raftchaos.peer.start` has already locked the data directory and started the reaper.
+`raftchaos.peer.start` has already locked the data directory and started the *reaper*, the watchdog process that reverts
+all faults if the main process dies.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
 
     Args:
         token_text: A join token from the environment, or empty.
-        eager: See `run_peer`.
+        eager: Whether to start the validator and probe processes now instead of on demand.
 
     Raises:
         RaftchaosError: If an error stops the peer.
@@ -90,12 +91,12 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
             peer.monitoring.probes.prestart()
         await _serve(settings, peer, stop_requested)
     except _StopRequestedError:
-        LOGGER.info("%s was ended before it had started", settings.name)
+        LOGGER.info("%s was stopped during startup", settings.name)
 
 
 def _install_signal_handlers(stop_requested: asyncio.Event) -> None:
     def on_signal(number: signal.Signals) -> None:
-        LOGGER.info("%s: ending", number.name)
+        LOGGER.info("%s: shutting down", number.name)
         if not stop_requested.is_set():
             _set_shutdown_deadline()
         stop_requested.set()
@@ -159,6 +160,6 @@ async def _shut_down(peer: Peer, running: asyncio.Task[None]) -> None:
             for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
                 LOGGER.warning("%s", warning)
         running.cancel()
-        # The peer is stopping for another reason, and that one is reported.
+        # Ignore errors here, so that the original reason for the shutdown is reported.
         with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
             await await_unwrapped(running)

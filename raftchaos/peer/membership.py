@@ -41,14 +41,14 @@ LOGGER = logging.getLogger(__name__)
 class PeerReplica(Replica):
     """A Raft replica that also uses the node registry.
 
-    It detects a rolled-back disk, rejects commands that some node's release does not know, and measures commit latency.
+    It detects a rolled-back disk, rejects commands that a node is too old to support, and measures commit latency.
     """
 
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
     """Returns the node registry. It is empty until the peer's components have been connected."""
 
     def on_peer_connected(self, peer: str) -> None:
-        """Send a peer its last registered incarnation, from which it can tell whether its disk was rolled back."""
+        """Send a peer its last registered incarnation (the number of its start), so that it can detect a rollback."""
         node = self.nodes().get(peer)
         if node is not None:
             message = {"type": "last_start", "directory": node.directory, "incarnation": node.incarnation}
@@ -63,12 +63,12 @@ class PeerReplica(Replica):
         is_forgotten = config.previous_incarnation < message["incarnation"] != config.incarnation
         # After a recovery, a lagging peer may still report the start that was forgotten.
         if is_forgotten and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
-            self.report_data_loss(f"{peer} knows of a later incarnation than its data directory does")
+            self.report_data_loss(f"{peer} knows of a later incarnation of this peer than the data directory records")
 
     async def propose(
         self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
     ) -> ProposalResult:
-        """Propose a command and wait for its outcome. Raises `Refused` if some node's release does not know it."""
+        """Propose a command and wait for its outcome. Raises `Refused` if a node is too old to support it."""
         version_gate.check(command, self.nodes())
         started_at = time.perf_counter()
         outcome = await super().propose(request_id, command, timeout=timeout)
@@ -76,7 +76,7 @@ class PeerReplica(Replica):
         return outcome
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Propose a command without waiting. Return False also if some node's release does not know it."""
+        """Propose a command without waiting. Return False also if a node is too old to support it."""
         try:
             version_gate.check(command, self.nodes())
         except Refused as error:
@@ -113,7 +113,7 @@ async def open_replica(
         if settings.observer or settings.join is not None:
             message = (
                 "--join and --observer are ignored: %s says which cluster this peer belongs to, and whether it votes; "
-                "to join another cluster it needs an empty data directory"
+                "to join another cluster, use an empty data directory"
             )
             LOGGER.info(message, directory.path)
         replica = PeerReplica.open(
@@ -125,7 +125,7 @@ async def open_replica(
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
         raise UsageError(
-            "an observer cannot create a cluster", hint="give a peer of an existing one with --join HOST:PORT"
+            "an observer cannot create a cluster", hint="name a peer of an existing cluster with --join HOST:PORT"
         )
     else:
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
@@ -160,10 +160,14 @@ async def wait_for_membership(
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
                         await _request_join(settings, identity, tls_identity)
     except TimeoutError:
-        advice = "start it again" if settings.join is not None else "start it with --join HOST:PORT of one of them"
+        advice = (
+            "start this peer again"
+            if settings.join is not None
+            else "start this peer with --join and the HOST:PORT of another peer"
+        )
         raise NoQuorum(
             f"{settings.name} did not become a member of the cluster within {_JOIN_TIMEOUT_SECONDS:g} s",
-            hint=f"check that the other peers can reach its Raft address, then {advice}",
+            hint=f"check that the other peers can reach this peer's Raft address, then {advice}",
         ) from None
     directory.mark_admitted()
 
@@ -241,7 +245,7 @@ async def _find_socket(address: str) -> Path:
         Refused: If the address belongs to another machine.
         Unreachable: If the socket does not appear in time.
     """
-    hint = "`raftchaos token create --join` on the machine of one of its peers prints the command to type here"
+    hint = "run `raftchaos token create --join` on a machine of that cluster; it prints the command to run here"
     host, _ = parse_address(address, what="--join")
     if find_socket(address) is None and host not in ("localhost", "127.0.0.1", "::1"):
         raise Refused(f"found no join token for the cluster at {address}", hint=hint)
@@ -251,7 +255,7 @@ async def _find_socket(address: str) -> Path:
                 await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
             return path
     except TimeoutError:
-        raise Unreachable(f"found no peer of this user at {address}, and no join token", hint=hint) from None
+        raise Unreachable(f"found no peer of this user at {address}, and no join token was given", hint=hint) from None
 
 
 def _check_ports(settings: PeerSettings, *, proxies: bool) -> None:

@@ -20,11 +20,12 @@ log = logging.getLogger(__name__)
 async def revert_for_lost_nodes(
     name: str, nodes: Callable[[], Mapping[str, Node]], has_lease: Callable[[], bool]
 ) -> None:
-    """Revert the faults of lost nodes until cancelled. Only the first active Kubernetes peer, by name, does so.
+    """Revert the faults of lost nodes until cancelled. Of the active Kubernetes peers, only the first by name acts.
 
     Args:
         name: The name of this peer.
-        nodes: Returns the registry, which marks a node as failed only once it must have reverted its faults.
+        nodes: Returns the registry, which marks a node as failed only after the deadline for reverting that node's
+            faults has passed.
         has_lease: Returns whether this node holds a lease. Without one, the registry may be stale, and a lost node may
             have returned with new faults.
     """
@@ -42,9 +43,9 @@ async def revert_for_lost_nodes(
         try:
             for undo_record, problem in (await asyncio.to_thread(_revert, live_nodes)).items():
                 if problem:
-                    log.warning("cannot revert the change that %s records for a lost node: %s", undo_record, problem)
+                    log.warning("cannot revert a lost node's change (undo record %s): %s", undo_record, problem)
                 else:
-                    log.info("reverted the change that %s records for a lost node", undo_record)
+                    log.info("reverted a lost node's change (undo record %s)", undo_record)
         except (RaftchaosError, OSError) as error:  # The next iteration retries.
             log.warning("cannot list the changes that lost nodes have left in Kubernetes: %s", error)
 

@@ -41,7 +41,7 @@ _LOOKUP_TIMEOUT_SECONDS: Final = 10.0
 
 
 async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
-    """Return the experiment with the pods that its rules select now, preferring those that it already has.
+    """Return the experiment with the pods that its rules select now, preferring pods that it already targets.
 
     Raises:
         Refused: If a rule selects no pods, or the experiment's user lacks access to them.
@@ -55,7 +55,8 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
     except UsageError:
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
-            hint=f"use one that does (--peer): {', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
+            hint="use a peer in Kubernetes (--peer): "
+            f"{', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
         ) from None
     try:
         async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
@@ -175,7 +176,7 @@ def choose_pods(
         )
     count = selection_size(rule, len(allowed))
     if count is None and (missing := sorted(set(rule.names) - set(allowed))):
-        raise Refused(f"of the pods {description} these do not run or allow no faults: {', '.join(missing)}")
+        raise Refused(f"these pods of {description} are not running or do not allow faults: {', '.join(missing)}")
     ranked = sorted(
         sort_by_hash(seed, list(allowed)), key=lambda name: _metadata(allowed[name])["uid"] not in preferred_uids
     )
@@ -190,11 +191,14 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
     node = manifest["spec"]["nodeName"]
     containers = [entry["name"] for entry in manifest["spec"]["containers"]]
     if rule.container and rule.container not in containers:
-        raise Refused(f"the pod {rule.namespace}/{name} has no container {rule.container}: {', '.join(containers)}")
+        raise Refused(
+            f"the pod {rule.namespace}/{name} has no container {rule.container}; "
+            f"its containers are {', '.join(containers)}"
+        )
     if node not in peers:
         raise Refused(
             f"the pod {rule.namespace}/{name} is on the node {node}, which runs no peer of this cluster",
-            hint="deploy/kubernetes/nodes starts one on each node",
+            hint="deploy/kubernetes/nodes starts a peer on each node",
         )
     container = rule.container or containers[0]
     open_ports = _tcp_ports(manifest, ports)

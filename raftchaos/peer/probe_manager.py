@@ -1,8 +1,8 @@
 """Connects the probe process, the load process and the analyst to the components that use their results.
 
-`Monitoring` creates and connects these components. Traffic passes between them in *traffic buckets*, each of which
-holds the serialized statistics of one second. `ProbeMultiplexer` lets steady-state probes, hooks and notifiers share
-the probe process.
+The *analyst* is the child process that records metrics and detects anomalies. `Monitoring` creates and connects these
+components. Traffic passes between them in *traffic buckets*, each of which holds the serialized statistics of one
+second. `ProbeMultiplexer` lets steady-state probes, hooks and notifiers share the probe process.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ class Monitoring:
         self.report_store.on_load_bucket(key, bucket)
 
     def _run_ended_at(self, run_id: str) -> float | None:
-        """Return the Unix time at which a run ended, None if it has not, or the current time if it is unknown."""
+        """Return the Unix time at which a run ended, None if it has not, or the current time for an unknown run."""
         run = self._peer.state.runs.get(RunId.parse(run_id))
         if run is not None and not run.ended:
             return None

@@ -55,7 +55,10 @@ class DiskHealth:
         except FileNotFoundError:
             is_same_directory = False
         if not is_same_directory:
-            return [f"{self._raft_dir} was deleted or replaced while the peer runs: new data is lost when it ends"]
+            return [
+                f"{self._raft_dir} was deleted or replaced while the peer was running; "
+                "new data will be lost when the peer exits"
+            ]
         return disk_space_problems(self._data_dir) or self._test_write()
 
     def _test_write(self) -> list[str]:
@@ -76,11 +79,11 @@ class DiskHealth:
             # The file system does not support the test.
             if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):
                 return []
-            return [f"nothing can be written to its data directory: {error.strerror}"]
+            return [f"cannot write to the data directory: {error.strerror}"]
         if len(self._sync_seconds) == _SLOW_SYNC_STREAK and min(self._sync_seconds) > limits.MAX_DISK_SYNC_SECONDS:
             return [
-                f"its disk needs more than {limits.MAX_DISK_SYNC_SECONDS:g} s for a synced write: "
-                "it may be too late to vote"
+                f"a synced write to disk takes more than {limits.MAX_DISK_SYNC_SECONDS:g} s, "
+                "so the peer's Raft votes may arrive too late"
             ]
         return []
 
@@ -142,24 +145,22 @@ class ReadinessMonitor:
         """Return the reasons why this node should get no new runs. They are sent to the leader with every ping."""
         reasons = list(self._agent.problems())
         if not self._proxy.ready:
-            reasons.append("its proxy process is restarting")
+            reasons.append("the proxy process is restarting")
         if not self._reaper.running:
-            reasons.append("its reaper process is restarting")
+            reasons.append("the reaper process is restarting")
         if self._loop_lag.average > limits.MAX_LOOP_LAG:
-            reasons.append(f"its event loop is late by more than {limits.MAX_LOOP_LAG:g} s")
+            reasons.append(f"the event loop lags by more than {limits.MAX_LOOP_LAG:g} s")
         if self._peer.clock.boot() - self._disk_check_started_at > _DISK_TIMEOUT_SECONDS:
-            reasons.append(
-                f"the disk of its data directory has not responded for more than {_DISK_TIMEOUT_SECONDS:g} s"
-            )
+            reasons.append(f"the data directory's disk has not responded for more than {_DISK_TIMEOUT_SECONDS:g} s")
         if self._replica.recovering:
-            reasons.append("it was restored from a backup, and has no vote until it has caught up with a leader")
+            reasons.append("the peer was restored from a backup, and cannot vote until it has caught up with a leader")
         return [*reasons, *self._disk_problems]
 
     def health(self) -> PeerHealth:
         """Return the result for `/healthz` and `/readyz`.
 
-        A peer is not ready until it has registered: the registry still holds its previous incarnation, and may be about
-        to mark that node and all its runs as failed.
+        A peer is not ready until it has registered: the registry still holds the entry from the peer's previous start,
+        and may be about to mark that node and all its runs as failed.
         """
         live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility
         status = self._replica.status()
@@ -167,13 +168,15 @@ class ReadinessMonitor:
         if self._peer.machine.incompatibility:
             reasons.insert(0, self._peer.machine.incompatibility)
         elif not live:
-            reasons.insert(0, f"its replica has stopped: {self._replica.failure}")
+            reasons.insert(0, f"the Raft replica has stopped: {self._replica.failure}")
         elif status.leader is None:
-            reasons.insert(0, "it knows no leader")
+            reasons.insert(0, "the peer knows no leader")
         elif not status.ready:
-            reasons.insert(0, "it has not caught up with the log yet")
+            reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:
-            reasons.insert(0, "it is not registered yet: faults that its previous start left are reverted first")
+            reasons.insert(
+                0, "the peer is not registered yet: faults left over from its previous start must be reverted first"
+            )
         return PeerHealth(live, live and status.ready and self._registration.registered, tuple(reasons))
 
     async def run(self) -> None:
@@ -191,7 +194,7 @@ class ReadinessMonitor:
             try:
                 self._disk_problems = await asyncio.to_thread(self._disk.problems)
             except OSError as error:
-                self._disk_problems = [f"the disk of its data directory fails: {error.strerror}"]
+                self._disk_problems = [f"the data directory's disk is failing: {error.strerror}"]
             self._disk_check_started_at = float("inf")
             await asyncio.sleep(_DISK_CHECK_INTERVAL_SECONDS)
 

@@ -68,7 +68,9 @@ def read_backup(path: Path) -> backup.Backup:
     """Read a backup file. Raises `UsageError` if it is unreadable, and `DataCorrupt` if it is damaged."""
     try:
         if path.stat().st_size > backup.MAX_BACKUP_BYTES:
-            raise DataCorrupt(f"{path} has {path.stat().st_size} bytes, a backup has at most {backup.MAX_BACKUP_BYTES}")
+            raise DataCorrupt(
+                f"{path} has {path.stat().st_size} bytes, but a backup has at most {backup.MAX_BACKUP_BYTES}"
+            )
         return backup.decode(path.read_bytes(), str(path))
     except OSError as error:
         raise UsageError(f"{path} cannot be read: {error.strerror}", hint="check the path") from None

@@ -1,7 +1,7 @@
 """Stores what this node observed during each task, for the task's report.
 
-Traffic and probe samples are collected in memory while a task runs. When it ends, they are summarized in one file. The
-oldest files are deleted to limit their number and total size.
+Traffic and probe samples are collected in memory while a task runs. When the task ends, they are summarized in one
+file. The oldest files are deleted to limit their number and total size.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class ReportStore:
         self._load_seconds: dict[str, deque[TrafficSecond]] = {}  # By task.
         self._proxy_times = BucketClock(PROXY_BUCKET_LAG_MS)
         self._load_times = BucketClock(LOAD_BUCKET_LAG_MS)
-        # The operations of the last seconds without a task.
+        # The protocol operations seen in each of the last seconds during which no task existed.
         self._baseline_operations: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
         self._operations: dict[str, TaskOperations] = {}  # By task.
         self._previous_tasks: frozenset[str] = frozenset()  # The tasks that existed at the previous bucket.
@@ -209,7 +209,7 @@ class ReportStore:
         try:
             return read_record(self._path(task), formats.TASK_REPORT, TaskRecord)
         except RaftchaosError as error:
-            LOGGER.warning("a report lacks what this node has seen: %s", error)
+            LOGGER.warning("cannot read this node's data for a report: %s", error)
             return None
 
     def _flush(self) -> None:
@@ -224,7 +224,7 @@ class ReportStore:
                     )
                     self._delete_oldest()
                 except Exception as error:  # noqa: BLE001 - one task's data could otherwise crash every peer
-                    LOGGER.error("what this node has seen of the task %s is lost for its report: %r", task, error)
+                    LOGGER.error("cannot store this node's report data for the task %s: %r", task, error)
 
     def _summarize(self, observations: _TaskObservations, max_seconds: int) -> TaskRecord:
         runs = (

@@ -60,7 +60,7 @@ class ShutdownMonitor:
         return identity is not None and identity.voted and self._replica.removed
 
     def _check_superseded(self) -> None:
-        """Raise `Conflict` if a later incarnation has registered, which must be using a copy of this data directory.
+        """Raise `Conflict` if a later start of this peer has registered, necessarily from a copy of this directory.
 
         The next start from this directory can register again, but does not vote until it has caught up.
         """
@@ -73,8 +73,8 @@ class ShutdownMonitor:
             self._directory.advance_incarnation(node.incarnation)
             raise Conflict(
                 f"a later incarnation of {node.name} is registered, from a copy of this data directory",
-                hint="if it no longer runs, because an older copy was restored, start this one again; otherwise stop "
-                "one of the two for good, with its service, or they replace each other again and again",
+                hint="if the other peer is no longer running (you restored an older copy), start this peer again; "
+                "otherwise stop one of the two and disable its service, or they will keep replacing each other",
             )
 
 

@@ -1,6 +1,7 @@
 """The entry point of a peer, which locks the data directory and starts the reaper before anything else.
 
-Importing the rest of the peer takes seconds on a slow machine, and leftover faults should not wait for that.
+The *reaper* is the watchdog process that reverts faults which a dead peer has left behind. Importing the rest of the
+peer takes seconds on a slow machine, and leftover faults should not wait for that.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             with contextlib.suppress(OSError):
                 if is_locked(settings.data_dir / "lock") and (pid := find_peer_pid(settings.listen)):
                     error.hint = RunCommand(
-                        f"that peer is listening at {settings.listen}; to replace it, end it first", f"kill {pid}"
+                        f"that peer is listening at {settings.listen}; to replace it, stop it first", f"kill {pid}"
                     )
             with contextlib.suppress(OSError):
                 start_reaper_for_dead_main(settings.data_dir)
@@ -68,6 +69,6 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             directory.close()
     except RaftchaosError as error:
         if settings.log_format == logs.JSON_FORMAT:  # With other formats, the caller prints the error.
-            LOGGER.critical("%s ends: %s", settings.name, error)
+            LOGGER.critical("%s is exiting: %s", settings.name, error)
         raise
     return 0

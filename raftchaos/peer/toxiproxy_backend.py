@@ -12,7 +12,7 @@ from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 
 
 class PeerToxiproxyBackend:
-    """Gives toxiproxy clients access to proxies, except for changes to those that use TLS or that a task uses."""
+    """Gives toxiproxy clients access to proxies. A proxy that uses TLS or is in use by a task cannot be changed."""
 
     def __init__(self, proxies: ProxyManager, toxics: UnmanagedFaults, *, used_by_task: Callable[[str], bool]) -> None:
         """Create the backend. `used_by_task` returns whether a task uses a target now or is about to."""
@@ -68,11 +68,11 @@ class PeerToxiproxyBackend:
         if proxy := self._proxies.record(name):
             _refuse_tls(proxy)
         if self._used_by_task(PROXY_TARGET_PREFIX + name):
-            raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait for its end")
+            raise Refused(f"a task uses the proxy {name}", hint="cancel the task, or wait until it ends")
 
 
 def _refuse_tls(proxy: ProxyRecord) -> None:
-    """Raise `Refused` for a proxy with TLS, because redirecting it would expose its clients' credentials."""
+    """Raise `Refused` for a proxy with TLS, because changing its addresses would expose its clients' credentials."""
     if proxy.sees_decrypted_traffic:
-        message = f"the proxy {proxy.name} speaks TLS, so this API only has toxics for it"
+        message = f"the proxy {proxy.name} uses TLS, so this API can change only its toxics"
         raise Refused(message, hint="`raftchaos proxy` adds and removes such proxies")

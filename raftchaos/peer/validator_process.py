@@ -47,9 +47,9 @@ _PRELOADED_MODULES: Final = (
 def main() -> None:
     """Fork a worker for each connection that the main process passes in, until the main process exits."""
     parser = argparse.ArgumentParser(
-        prog="raftchaos.peer.validator_process", description="reads documents for a raftchaos peer"
+        prog="raftchaos.peer.validator_process", description="parses documents for a raftchaos peer"
     )
-    parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
+    parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
     control_socket = socket.socket(fileno=parser.parse_args().socket)
     if os.sched_getscheduler(0) != os.SCHED_OTHER:  # The main process may have a real-time priority.
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
@@ -80,7 +80,7 @@ def _preload() -> list[ZoneInfo]:
         *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}.")),
     ):
         importlib.import_module(name)
-    scenarios.questions()
+    scenarios.questions()  # This loads the bundled scenario files.
     validate_json_path("$")
     validate_regex("")
     return [ZoneInfo(name) for name in available_timezones()]
@@ -117,9 +117,7 @@ def _call_and_encode(function: Callable[..., Any], arguments: Sequence[Any]) -> 
         return STATUS_INTERNAL_ERROR + traceback.format_exc()[-limits.MAX_LOG_LINE_LENGTH :].encode(errors="replace")
     if len(response) <= limits.MAX_COMMAND_BYTES:
         return response
-    too_large = TooLarge(
-        f"found a document that expands to {len(response)} bytes, expected at most {limits.MAX_COMMAND_BYTES}"
-    )
+    too_large = TooLarge(f"the document expands to {len(response)} bytes, expected at most {limits.MAX_COMMAND_BYTES}")
     return STATUS_INVALID + msgspec.json.encode(too_large.problem())
 
 

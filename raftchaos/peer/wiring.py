@@ -1,4 +1,8 @@
-"""Creates all components of a peer, connects them, and starts and stops them in the right order."""
+"""Creates all components of a peer, connects them, and starts and stops them in the right order.
+
+The *reaper* is the watchdog process that reverts all faults if the main process dies. The *analyst* is the child
+process that records metrics and detects anomalies.
+"""
 
 from __future__ import annotations
 
@@ -264,7 +268,9 @@ class Peer:
         try:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
         except HostEnvironmentError as error:  # Any local user can cause this error in /tmp, so it is not fatal.
-            LOGGER.warning("there is no socket for the local user, who needs a token: %s; %s", error, error.hint)
+            LOGGER.warning(
+                "there is no socket for the local user, who therefore needs a token: %s; %s", error, error.hint
+            )
         if (listen := self._settings.toxiproxy_listen) is not None:
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
 
@@ -330,8 +336,8 @@ class Peer:
         """Close all components in the reverse order of their start.
 
         Args:
-            with_proxies: Whether to stop the proxy process too. Otherwise it keeps relaying until the next start adopts
-                it.
+            with_proxies: Whether to stop the proxy process too. If false, that process keeps relaying until the
+                restarted peer adopts it.
         """
         self.feed.close()
         steps = {
@@ -346,7 +352,7 @@ class Peer:
                     await step
             except TimeoutError:
                 LOGGER.warning(
-                    "the %s did not end within %g s; the peer ends without it", component, _CLOSE_TIMEOUT_SECONDS
+                    "the %s did not stop within %g s; the peer is exiting anyway", component, _CLOSE_TIMEOUT_SECONDS
                 )
         self.proxies.close()
         self.reporting.close()

@@ -42,11 +42,11 @@ log = logging.getLogger(__name__)
 def main() -> None:
     """Run probes or send loads until the main process disconnects."""
     parser = argparse.ArgumentParser(prog="raftchaos.probes", description="runs the probes of a raftchaos peer")
-    parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
-    parser.add_argument("--load", action="store_true", help="send loads instead")
+    parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
+    parser.add_argument("--load", action="store_true", help="send loads instead of running probes")
     parser.add_argument("--plugins", type=Path, help="folder of the commands that probes may run")
     parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes may send")
-    parser.add_argument("--link-local", action="store_true", help="reach link-local and metadata addresses too")
+    parser.add_argument("--link-local", action="store_true", help="allow link-local and metadata addresses")
     parser.add_argument(
         "--closed", type=int, action="append", default=[], help="local port that probes may not connect to"
     )
@@ -92,7 +92,7 @@ def _enter_sandbox(
     missing_layers |= sandbox.seal()
     for layer, reason in missing_layers.items():
         if reason:
-            log.debug("a sandbox layer is unavailable, %s: %s", layer, reason)
+            log.debug("a sandbox layer is unavailable (%s): %s", layer, reason)
     privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
     return main_socket, SandboxedAccess(Broker(unprivileged_channel), privileged_broker)
 

@@ -35,7 +35,7 @@ class DirectAccess:
     async def run_privileged(self, key: str) -> Any:
         """Perform the probe's privileged operation in this process."""
         if self._privileged_operation is None:
-            raise ProbeUnavailableError(HelperFailed("this peer has no secrets for it"))
+            raise ProbeUnavailableError(HelperFailed("this peer has no secrets for this request"))
         return await self._privileged_operation.run(key)
 
 

@@ -92,7 +92,7 @@ class Broker:
 
 
 class PendingSocket(ConnectingSocket):
-    """A placeholder for a socket that the helper connects. Until that arrives, this is the reply socket."""
+    """A placeholder for a socket that the helper connects. Until then, it wraps the reply socket."""
 
     async def receive_socket(self) -> None:
         """Wait for the helper's socket and take over its descriptor. Raises OSError if the helper sent none."""
@@ -165,7 +165,7 @@ async def serve_requests(channel: socket.socket, functions: Mapping[str, Callabl
         if isinstance(result, Coroutine) and len(pending_tasks) >= _MAX_CONCURRENT_REQUESTS:
             result.close()
             result = ProbeUnavailableError(
-                HelperFailed(f"{_MAX_CONCURRENT_REQUESTS} other requests of probes are under way")
+                HelperFailed(f"{_MAX_CONCURRENT_REQUESTS} other probe requests are already in progress")
             )
         if isinstance(result, Coroutine):
             task = loop.create_task(_reply_when_done(reply_socket, result))
@@ -226,7 +226,7 @@ def _encode_reply(result: object) -> bytes:
 def _decode_reply(data: bytes) -> Any:
     """Return the value in a reply, or raise the error in it."""
     if not data:
-        raise ProbeUnavailableError(HelperFailed("the process that does this for probes has ended"))
+        raise ProbeUnavailableError(HelperFailed("the probe helper process has exited"))
     error_name, payload = unpack(data, tuple[str, Any])
     if error_name == ProbeUnavailableError.__name__:
         raise ProbeUnavailableError(convert(payload, ProbeFailure))

@@ -105,7 +105,7 @@ async def _call_in_thread(function: Callable[..., Any], *arguments: Any) -> Any:
 
     The sandboxed process limits the number of threads: a probe makes no new call until its previous one has returned.
     """
-    return await DedicatedThread("an earlier one").run(function, *arguments)
+    return await DedicatedThread("the helper's call").run(function, *arguments)
 
 
 def _forward_log(log_fd: int) -> None:

@@ -62,7 +62,7 @@ class MainProcessChannel:
             while data := await self._reader.read(_READ_BYTES):
                 on_data(data)
         except FrameError as error:
-            log.error("this process ends and will be replaced: %s", error)
+            log.error("this process is exiting and will be restarted: %s", error)
         except OSError:
             return  # The main process has died.
         finally:

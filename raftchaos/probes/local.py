@@ -79,7 +79,7 @@ class FileProber(Prober):
     def __init__(self, parameters: FileParameters, expect: FileExpected, access: ProbeAccess) -> None:
         self._path = parameters.path
         self._expect = expect
-        self._worker = access.create_worker("the reading of the file")
+        self._worker = access.create_worker("reading the file")
         self._max_bytes = 0 if expect.contains is None and expect.matches is None else limits.MAX_PROBE_BODY_BYTES
 
     async def check(self) -> ProbeFailure | None:

@@ -1,7 +1,7 @@
 """The operations of probes that need the rights of the peer's user.
 
 These operations read secrets, run commands, count processes, and list pods with the peer's service account. The
-sandboxed process cannot choose their arguments. It only names a probe, the experiment's definition of that probe
+sandboxed process cannot choose their arguments. It only names a probe. The experiment's definition of that probe
 determines the operation, and only the data that the probe needs is returned.
 """
 
@@ -41,7 +41,7 @@ class PrivilegedOperation:
     def __init__(self, probe: ResolvedProbe, policy: ProbePolicy) -> None:
         self._policy = policy
         self._parameters = convert(probe.parameters, probe_type(probe.type).parameters)
-        self._thread = DedicatedThread("what this probe needs of the peer")
+        self._thread = DedicatedThread("the probe's privileged operation")
         self._command_lock = asyncio.Lock()
 
     async def run(self, key: str) -> Any:
@@ -64,7 +64,7 @@ class PrivilegedOperation:
                 return await self._thread.run(read_secret_headers, self._policy.secret_dir, parameters)
         except RaftchaosError as error:
             raise ProbeUnavailableError(HelperFailed(str(error))) from None
-        raise ProbeUnavailableError(HelperFailed("it needs no rights of the peer"))
+        raise ProbeUnavailableError(HelperFailed("this probe has no privileged operation"))
 
 
 async def _run_command(argv: list[str], key: str, policy: ProbePolicy) -> tuple[int | None, str]:

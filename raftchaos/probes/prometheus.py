@@ -85,8 +85,8 @@ class PrometheusProber(_MonitoringProber):
 class AlertProber(_MonitoringProber):
     """The prober for `alert` probes, which check that no selected alert is firing.
 
-    It reads the rules of a Prometheus server, because they reveal a misspelled alert name. A server that has no rules
-    endpoint is assumed to be an Alertmanager, whose alerts are read instead.
+    The prober reads the rules of a Prometheus server, because the rules reveal a misspelled alert name. A server that
+    has no rules endpoint is assumed to be an Alertmanager, whose alerts are read instead.
     """
 
     def __init__(self, parameters: AlertParameters, _expect: AlertExpected, access: ProbeAccess) -> None:
@@ -119,7 +119,7 @@ class AlertProber(_MonitoringProber):
         """Raise ProbeUnavailableError if an alert keeps becoming pending.
 
         An alert whose condition comes and goes never fires, however unhealthy the service is, so the probe must not
-        pass. It must not fail either, because that would mean that the monitoring has noticed the problem.
+        pass. The probe must not fail either, because a failure would mean that the monitoring has noticed the problem.
         """
         for alert, pending_since in call_with_cpu_limit(list_pending_alerts, rules, self._names, self._labels):
             if alert in self._pending_start_times or len(self._pending_start_times) < _MAX_TRACKED_ALERTS:

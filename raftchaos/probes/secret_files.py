@@ -25,7 +25,7 @@ def read_secret_headers(secret_dir: Path | None, parameters: WebParameters) -> d
     """
     if violation := parameters.validate():  # An older release may have accepted these parameters.
         raise ProbeUnavailableError(
-            HelperFailed(f"its parameters are inconsistent, expected {format_expectation(violation)}")
+            HelperFailed(f"the probe's parameters are inconsistent, expected {format_expectation(violation)}")
         )
     host = URL(parameters.url).host or ""
     headers = (parameters.headers or {}).items()

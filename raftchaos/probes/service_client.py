@@ -88,7 +88,7 @@ def connect_failure(error: OSError) -> NetworkFailure:
 
 
 def request_failure(error: Exception) -> NetworkFailure:
-    """Classify the error of an HTTP request, without its message: that may contain the URL, which may be a secret."""
+    """Classify the error of an HTTP request. The error's message is dropped because it may contain a secret URL."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
         tls_error = getattr(error, "certificate_error", None) or error.os_error
         return TlsHandshakeFailed(getattr(tls_error, "verify_message", None))
@@ -129,8 +129,8 @@ class ServiceClient:
 
     def __init__(self, access: ProbeAccess) -> None:
         self._access = access
-        self._resolver = _WorkerResolver(access.create_worker("the lookup of its name"))
-        self._certificate_worker = access.create_worker("the reading of its certificates")
+        self._resolver = _WorkerResolver(access.create_worker("the DNS lookup"))
+        self._certificate_worker = access.create_worker("loading the CA certificates")
         self._lookup_lock = asyncio.Lock()
         self._awaiting_secrets = False
         self._tls: ssl.SSLContext | None = None
@@ -299,12 +299,14 @@ class ServiceClient:
         return self._tls
 
     def _create_socket(self, address_info: AddrInfoType) -> socket.socket:
-        """Create the socket for a resolved address. The policy thus applies regardless of the name that led there."""
+        """Create the socket for a resolved address. The address policy thus applies whatever host name was used."""
         return self._access.start_connect(str(address_info[4][0]), int(address_info[4][1]))
 
     def local_failure(self, error: object) -> AddressForbidden | LocalNetworkError | None:
         """Return why this machine did not attempt a connection, or None if it did."""
-        if isinstance(error, AddressBlockedError):  # A name whose other addresses failed too raises another error.
+        if isinstance(
+            error, AddressBlockedError
+        ):  # If the host's other addresses also failed, the error has a different type.
             return AddressForbidden(str(error.strerror))
         if isinstance(error, OSError) and error.errno in _LOCAL_RESOURCE_ERRNOS:
             return LocalNetworkError(error.strerror or str(error))

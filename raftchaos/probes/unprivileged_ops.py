@@ -130,10 +130,10 @@ def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = Fal
         file_stat = os.stat(path)
     trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)  # In a user namespace, the host's root is not UID 0.
     if protects_secret and (file_stat.st_uid not in trusted_uids or file_stat.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
-        raise PermissionError(errno.EACCES, "others can change it, and would get the secret")
+        raise PermissionError(errno.EACCES, "other users can change the file, which would let them obtain the secret")
     text = data.decode("ascii", "replace")
     if _PEM_CERTIFICATE.search(text) is None:
-        raise OSError(errno.EINVAL, "it has none")
+        raise OSError(errno.EINVAL, "the file contains no certificates")
     return text
 
 

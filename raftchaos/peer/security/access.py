@@ -97,14 +97,15 @@ class AccessManager:
         if body.directory in self.peer.state.access.revoked:
             raise Refused(
                 f"the data directory of {body.name} belonged to a node that was removed",
-                hint="start it with an empty data directory (--data-dir)",
+                hint="start the peer with an empty data directory (--data-dir)",
             )
         wants_certificate = bool(body.request)
         if wants_certificate != (self.identity is not None and not self.identity.uses_external_ca):
             raise Refused(
                 f"this cluster {self._describe_tls_mode()}, and {body.name} "
                 + ("requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"),
-                hint="start it with the same options --insecure, --tls-cert, --tls-key and --tls-ca as the others",
+                hint="start the joining peer with the same --insecure, --tls-cert, "
+                "--tls-key and --tls-ca options as the other peers",
             )
         if not wants_certificate:
             return None
@@ -116,7 +117,9 @@ class AccessManager:
         """Return the signing CA with its key. Raises `Refused`, naming the voters to ask, if the key is not here."""
         identity = self._require_identity()
         if identity.uses_external_ca:
-            raise Refused("this cluster's certificates are signed by its owner's CA", hint="have that CA sign it")
+            raise Refused(
+                "this cluster's certificates are signed by an external CA", hint="request the certificate from that CA"
+            )
         access = self.peer.state.access
         nodes = self.peer.state.nodes
         authority = identity.signer(access.signer) if access.signer else identity.signer()
@@ -140,7 +143,7 @@ class AccessManager:
     def _describe_tls_mode(self) -> str:
         if self.identity is None:
             return "runs with --insecure"
-        return "has certificates of its owner's CA" if self.identity.uses_external_ca else "has a CA of its own"
+        return "uses certificates from an external CA" if self.identity.uses_external_ca else "has a CA of its own"
 
     def _require_identity(self) -> PeerIdentity:
         if self.identity is None:

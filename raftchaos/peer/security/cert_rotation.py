@@ -97,7 +97,7 @@ class CertificateManager:
     def _log_problem(self, problem: str | None, unexpected: BaseException | None = None) -> None:
         """Log a problem unless it is the same as the last one. An `unexpected` error is logged with its traceback."""
         if problem and problem != self._last_problem:
-            LOGGER.warning("a problem with this peer's certificates: %s", problem, exc_info=unexpected)
+            LOGGER.warning("cannot update this peer's certificates: %s", problem, exc_info=unexpected)
         self._last_problem = problem
 
     async def _reconcile(self) -> None:
@@ -159,7 +159,7 @@ class CertificateManager:
 
     def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
         if sender not in self._peer.log.status().quorum.voters or self._identity.uses_external_ca:
-            LOGGER.warning("%s requested the CA's key, but is not a voter: refused", sender)
+            LOGGER.warning("refused to send the CA's key to %s, which is not a voter", sender)
             return
         authority = self._identity.signer(request.fingerprint)
         if authority is not None:
@@ -196,7 +196,7 @@ class CertificateManager:
             self._broadcast(CertificateRequest(self._identity.certificate_request(), tuple(self._identity.hosts)))
 
     def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
-        """Sign a member's certificate. Its identity comes from the connection, not from the request."""
+        """Sign a member's certificate. The member's identity comes from the connection, not from the request."""
         node = self._peer.state.nodes.get(sender)
         authority = self._identity.signer(self._peer.state.access.signer)
         if node is None or authority is None or self._identity.uses_external_ca:

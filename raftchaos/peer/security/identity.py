@@ -64,7 +64,7 @@ class PeerIdentity:
         self.cluster = ""
         self._token_text = token_text
         self.uses_external_ca = settings.tls_cert is not None
-        self._no_renewal_before = 0.0  # In boot seconds.
+        self._no_renewal_before = 0.0  # In seconds since boot.
         self.folder = Keystore(directory)
         if settings.tls_key is not None:
             check_private_file(settings.tls_key)
@@ -177,7 +177,7 @@ class PeerIdentity:
         """Reload the external CA's files if they have changed. Raises `HostEnvironmentError` or `OSError`."""
         if self._external_file_mtimes() != self._loaded_mtimes:
             self.reload()
-            LOGGER.info("now uses the new certificates")
+            LOGGER.info("reloaded the changed certificates")
 
     def external_authorities(self) -> bytes:
         """Return the external CAs as PEM, or empty if the cluster has its own CA."""
@@ -206,7 +206,10 @@ class PeerIdentity:
         return self.folder.issuer_fingerprint() or ""
 
     def signer(self, fingerprint: str | None = None) -> CertificateAuthority | None:
-        """Return the CA with this fingerprint, or None if its key is not here. The default is the newest with a key."""
+        """Return the CA with this fingerprint, or None if this peer lacks its key.
+
+        Without a fingerprint, return the newest CA whose key this peer has.
+        """
         for certificate in reversed(self.folder.authorities()):
             if not fingerprint or fingerprint == fingerprint_of(certificate):
                 authority = self.folder.authority(certificate)
@@ -263,8 +266,8 @@ class PeerIdentity:
     def renewal_due(self) -> bool:
         """Return whether this peer's certificate should be renewed.
 
-        This is false just after a certificate was received. If that one already seems due, the clocks of this peer and
-        the signer differ by days, and another one would be no better.
+        This is false just after a certificate was received. If a new certificate already seems due for renewal, the
+        clocks of this peer and the signer differ by days, and renewing again would not help.
         """
         return self._clock.boot() >= self._no_renewal_before and self.validity.is_renewal_due(self.now())
 

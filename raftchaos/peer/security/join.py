@@ -48,7 +48,7 @@ def load_join_token(file: Path | None, text: str) -> JoinToken | None:
 
 
 def check_reachable(raft_address: str, members: Iterable[str]) -> None:
-    """Raise `Refused` if a joining peer's Raft address is a loopback address but those of some `members` are not.
+    """Raise `Refused` if a joining peer's Raft address is on loopback while some of the `members` are remote.
 
     Such a peer could join, but would be cut off from all members except the one that it contacted.
     """
@@ -58,8 +58,10 @@ def check_reachable(raft_address: str, members: Iterable[str]) -> None:
     ]
     if is_loopback(host) and remote_members:
         raise Refused(
-            f"found the Raft address {raft_address}, which {', '.join(remote_members[:3])} cannot reach",
-            hint="start it with --listen HOST:7480 --raft-listen HOST:7481 (HOST: its machine's name or address)",
+            f"the Raft address {raft_address} is a loopback address, "
+            f"so {', '.join(remote_members[:3])} cannot reach it",
+            hint="start the peer with --listen HOST:7480 --raft-listen HOST:7481, "
+            "where HOST is its machine's name or address",
         )
 
 

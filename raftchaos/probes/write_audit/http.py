@@ -116,7 +116,7 @@ class HttpStore(Store):
             max_name_length = len(self._insert_record_name(RECORD_PLACEHOLDER, 10**9))
             async for data in response.content.iter_any():
                 if response.content.total_bytes > _MAX_RESPONSE_BYTES:
-                    raise StoreResponseError(f"its response has more than {_MAX_RESPONSE_BYTES} bytes")
+                    raise StoreResponseError(f"the response has more than {_MAX_RESPONSE_BYTES} bytes")
                 *parts, tail = self._name_pattern.split(tail + data)
                 mentions.update(mentioned for mentioned in map(int, parts[1::2]) if mentioned in counted_numbers)
                 tail = tail[-max_name_length:]  # A name may continue in the next chunk.

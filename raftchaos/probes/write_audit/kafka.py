@@ -61,7 +61,7 @@ class _WireReader:
 
     def read_bytes(self, count: int) -> bytes:
         if count > self.remaining_bytes:
-            raise StoreResponseError("it does not speak the Kafka protocol")
+            raise StoreResponseError("the server does not speak the Kafka protocol")
         start = self._position
         self._position = self._position + max(0, count)
         return self._data[start : self._position]
@@ -176,7 +176,7 @@ class KafkaStore(PooledStore):
 
 def _raise_for_error_code(code: int) -> None:
     if code:
-        raise StoreResponseError(_ERROR_NAMES.get(code, f"Kafka's error {code}"))
+        raise StoreResponseError(_ERROR_NAMES.get(code, f"Kafka error {code}"))
 
 
 def _encode_string(text: str) -> bytes:
@@ -213,7 +213,7 @@ def _decode_batches(records: _WireReader) -> Iterator[tuple[int, list[bytes]]]:
         attributes, last_offset_delta, *_, record_count = batch.unpack(_BATCH_HEADER_FORMAT)
         if attributes & _COMPRESSION_MASK:
             raise StoreResponseError(
-                "the topic has compressed messages: give the ledger one of its own, without compression"
+                "the topic has compressed messages: give the ledger its own topic, without compression"
             )
         for _ in range(record_count):
             record = _WireReader(batch.read_bytes(batch.read_varint()))

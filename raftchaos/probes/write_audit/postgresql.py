@@ -81,7 +81,7 @@ class PostgreSqlStore(PooledStore):
         if self.url_parts.query not in ("", "sslmode=disable"):
             connection.writer.write(_SSL_REQUEST)
             if await connection.read_exactly(1) != b"S":
-                raise StoreResponseError("it refuses TLS")
+                raise StoreResponseError("the server refuses TLS")
             await connection.writer.start_tls(await self.tls_context(), server_hostname=host)
         startup_parameters = f"user\0{self.user or 'postgres'}\0database\0{self.path}\0application_name\0raftchaos\0\0"
         _send_message(connection, b"", _PROTOCOL_VERSION_3 + startup_parameters.encode())
@@ -104,7 +104,7 @@ class PostgreSqlStore(PooledStore):
         elif auth_code == _AUTH_SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
             await _authenticate_with_scram(connection, self.password)
         elif auth_code != _AUTH_OK:
-            raise StoreResponseError("it requires an authentication method other than a password")
+            raise StoreResponseError("the server requires an authentication method other than a password")
 
 
 async def _authenticate_with_scram(connection: StoreConnection, password: str) -> None:
@@ -124,17 +124,17 @@ async def _authenticate_with_scram(connection: StoreConnection, password: str) -
     try:
         client.set_server_first(await _read_scram_message(connection, _AUTH_SASL_CONTINUE))
     except ScramException as error:
-        raise StoreResponseError(f"its SCRAM challenge is not valid: {error}") from error
+        raise StoreResponseError(f"the server's SCRAM challenge is not valid: {error}") from error
     if int(client.iterations) > _MAX_SCRAM_ITERATIONS:
         raise StoreResponseError(
-            f"its SCRAM challenge is not valid: it requires more than {_MAX_SCRAM_ITERATIONS} iterations"
+            f"the server's SCRAM challenge is not valid: it requires more than {_MAX_SCRAM_ITERATIONS} iterations"
         )
     _send_message(connection, b"p", client.get_client_final().encode())
 
     try:
         client.set_server_final(await _read_scram_message(connection, _AUTH_SASL_FINAL))
     except ScramException as error:
-        raise StoreResponseError("it does not know the password") from error
+        raise StoreResponseError("the server could not prove that it knows the password") from error
 
 
 async def _read_scram_message(connection: StoreConnection, expected_code: int) -> str:
@@ -163,7 +163,7 @@ async def _read_auth_request(connection: StoreConnection) -> tuple[int, bytes]:
     """Return the code and the payload of the server's next authentication request."""
     message_type, body = await _read_message(connection)
     if message_type != b"R":
-        raise StoreResponseError("it does not speak the PostgreSQL protocol")
+        raise StoreResponseError("the server does not speak the PostgreSQL protocol")
     return int.from_bytes(body[:4]), body[4:]
 
 
@@ -181,4 +181,4 @@ async def _read_until_ready(connection: StoreConnection) -> list[int]:
             return rows
         if message_type == b"D":  # DataRow
             rows.append(parse_record_number(body[_FIRST_COLUMN_OFFSET:]))
-    raise StoreResponseError(f"its response has more than {2 * limits.MAX_AUDITED_WRITES} rows")
+    raise StoreResponseError(f"the response has more than {2 * limits.MAX_AUDITED_WRITES} rows")

@@ -176,7 +176,7 @@ class WriteAuditRecorder:
 
         A write may take time to become visible, in a queue or on its way to a replica. Records therefore count as lost
         only if a further read finds no more of them. If the audit reads from a different URL, the second read is
-        delayed by the settle time, so that the last write has had that time too.
+        delayed by `settle_seconds`, so that the last write also has that long to become visible.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()

@@ -37,11 +37,11 @@ class RedisStore(PooledStore):
         while len(numbers) <= 2 * limits.MAX_AUDITED_WRITES:
             page = await self._execute(("LRANGE", self.audit_id, len(numbers), len(numbers) + _RECORDS_PER_PAGE - 1))
             if not isinstance(page, list):
-                raise StoreResponseError("its reply to LRANGE is not a list")
+                raise StoreResponseError("the server's reply to LRANGE is not a list")
             numbers += (parse_record_number(element or b"0") for element in page)
             if len(page) < _RECORDS_PER_PAGE:
                 return numbers
-        raise StoreResponseError(f"its list has more than {2 * limits.MAX_AUDITED_WRITES} records")
+        raise StoreResponseError(f"the Redis list has more than {2 * limits.MAX_AUDITED_WRITES} records")
 
     async def _execute(self, command: tuple[Any, ...], *more_commands: tuple[Any, ...]) -> Any:
         """Send commands and return the reply to the first. After a MOVED error, retry once at the new address."""
@@ -92,11 +92,11 @@ class RedisStore(PooledStore):
             match reply:
                 case [bytes(primary_host), bytes(primary_port)]:
                     return primary_host.decode(), int(primary_port)
-        raise StoreResponseError(f"the sentinel knows no primary of the name {self.path}")
+        raise StoreResponseError(f"the sentinel knows no primary named {self.path}")
 
 
 async def _send_commands(connection: StoreConnection, *commands: tuple[Any, ...]) -> Any:
-    """Pipeline commands and return the reply to the first. Raise StoreResponseError if that is an error."""
+    """Pipeline commands and return the reply to the first. Raise StoreResponseError for an error reply."""
     for command in commands:
         arguments = [str(word).encode() for word in command]
         connection.writer.write(
@@ -127,4 +127,4 @@ async def _read_reply(connection: StoreConnection, *, in_array: bool = False) ->
         return (await connection.read_exactly(int(text) + 2))[:-2]
     if type_byte == b"*" and text.isdigit() and int(text) <= _RECORDS_PER_PAGE and not in_array:
         return [await _read_reply(connection, in_array=True) for _ in range(int(text))]
-    raise StoreResponseError("it does not speak the Redis protocol")
+    raise StoreResponseError("the server does not speak the Redis protocol")

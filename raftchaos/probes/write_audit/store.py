@@ -31,7 +31,7 @@ class StoreResponseError(Exception):
 
 
 class StoreOperationError(Exception):
-    """A write or read failed in a way that has its own kind of failure."""
+    """A write or read failed, and the cause is already classified as a `StoreFailure`."""
 
     def __init__(self, failure: StoreFailure) -> None:
         super().__init__(failure)
@@ -44,7 +44,7 @@ def parse_record_number(digits: bytes) -> int:
     The length is limited because a million very long numbers would exhaust the memory.
     """
     if len(digits) > _MAX_RECORD_DIGITS or not digits.isdigit():
-        raise StoreResponseError("it has a record that no load has written")
+        raise StoreResponseError("the store contains a record that no load has written")
     return int(digits)
 
 
@@ -100,9 +100,11 @@ class StoreConnection(NamedTuple):
     writer: asyncio.StreamWriter
 
     async def read_exactly(self, count: int, extra_limit: int = 0) -> bytes:
-        """Read `count` bytes. Reject a count above the message size limit, which `extra_limit` raises."""
+        """Read `count` bytes. Reject a count above the message size limit plus `extra_limit`."""
         if not 0 <= count <= _MAX_MESSAGE_BYTES + extra_limit:
-            raise StoreResponseError(f"it announces {count} bytes, expected at most {_MAX_MESSAGE_BYTES + extra_limit}")
+            raise StoreResponseError(
+                f"the server announced a message of {count} bytes, expected at most {_MAX_MESSAGE_BYTES + extra_limit}"
+            )
         try:
             return await self.reader.readexactly(count)
         except asyncio.IncompleteReadError:

@@ -119,7 +119,7 @@ async def test_where_the_cluster_chooses_one_that_can_is_enough() -> None:
 async def test_a_target_that_is_active_and_silent_refuses_the_whole(at: str) -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
-        with pytest.raises(Refused, match="'s': b: it is active, but did not respond within"):
+        with pytest.raises(Refused, match="'s': b: the node is listed as active, but did not respond within"):
             await peers.check(document(), at)
         await peers.check(document(CoordinationMode.PEER_TO_PEER), at)
 

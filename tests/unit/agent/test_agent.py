@@ -259,7 +259,7 @@ async def test_a_revert_that_hangs_is_told_as_one_that_fails(
     await until(lambda: node.agent.reverting() == (str(run),))
     cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
     await until(status_is(node, run, RunStatus.REVERT_FAILED))
-    assert node.agent.problems() == (f"{run} could not be reverted: reverting it hangs",)
+    assert node.agent.problems() == (f"{run} could not be reverted: the revert is hanging",)
     assert tries == [str(run)]
     go_on.set()
     await until(lambda: run not in node.state.unreverted)

@@ -98,7 +98,8 @@ def test_a_removal_that_would_stop_the_rest_changes_nothing() -> None:
 def test_a_removal_whose_answer_is_lost_with_its_leader_has_succeeded() -> None:
     async def scenario(members: Members) -> None:
         leader = members.cluster.logs["a"]
-        said, leader.send = leader.send, lambda peer, message: message["type"] == MembershipResponse.__name__  # type: ignore[method-assign]
+        # type: ignore[method-assign]
+        said, leader.send = leader.send, lambda peer, message: message["type"] == MembershipResponse.__name__
         removing = asyncio.create_task(members.of["b"].remove("c"))
         await until(lambda: members.voters == ["a", "b"])
         leader.send = said  # type: ignore[method-assign]
@@ -114,7 +115,8 @@ def test_a_removal_that_is_asked_for_again_spares_a_newcomer_of_the_same_name() 
 
     async def scenario(members: Members) -> None:
         leader = members.cluster.logs["a"]
-        leader.send = lambda peer, message: message["type"] == MembershipResponse.__name__  # type: ignore[method-assign]
+        # type: ignore[method-assign]
+        leader.send = lambda peer, message: message["type"] == MembershipResponse.__name__
         removing = asyncio.create_task(members.of["b"].remove("c"))
         await until(lambda: members.voters == ["a", "b"])
         await leader.propose("admit", encode(AdmitNode("c", "new-c", "127.0.0.1:1", "127.0.0.1:2", "")))

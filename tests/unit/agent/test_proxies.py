@@ -147,7 +147,7 @@ async def test_a_proxy_of_long_ago_whose_port_is_taken_keeps_no_peer_from_starti
         again = made(tmp_path)
         await again.open()
         assert again.names() == ("web",)
-        assert "the proxy old does not serve" in caplog.text
+        assert "the proxy old is not listening" in caplog.text
         assert ["the proxy old" in problem for problem in again.problems()] == [True]
         again.close()
     third = made(tmp_path)
@@ -268,9 +268,9 @@ async def test_a_certificate_of_its_own_stays_the_same(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("listen", "upstream", "key", "message"),
     [
-        ("127.1.0.1:443", "api.pay.test:443", "", "expected https:// and a host name"),
-        ("127.1.0.1:443", "https://192.0.2.1", "", "expected https:// and a host name"),
-        ("127.1.0.1:443", "https://api.pay.test", "/tls.key", "without a key"),
+        ("127.1.0.1:443", "api.pay.test:443", "", "must have https:// and a host name"),
+        ("127.1.0.1:443", "https://192.0.2.1", "", "must have https:// and a host name"),
+        ("127.1.0.1:443", "https://api.pay.test", "/tls.key", "no key may be given"),
         ("127.1.0.1:8443", "https://api.pay.test", "", "with the port 443, such as 127.1.0.1:443"),
         ("0.0.0.0:443", "https://api.pay.test", "", "expected a loopback address"),
     ],
@@ -289,10 +289,10 @@ async def test_a_certificate_of_its_own_needs(
     ("tls", "certificate", "upstream", "message"),
     [
         ("require", "", UP, "expected starttls or refuse"),
-        ("refuse", "", "https://db.test", "for https://db.test, expected it only for HOST:PORT"),
-        ("refuse", "/tls.crt", UP, "with a certificate, expected none"),
-        ("starttls", "", UP, "expected certificate and key"),
-        ("starttls", "auto", UP, "expected certificate and key"),
+        ("refuse", "", "https://db.test", "for https://db.test: the service must be the HOST:PORT"),
+        ("refuse", "/tls.crt", UP, "tls refuse takes no certificate"),
+        ("starttls", "", UP, "requires certificate and key files"),
+        ("starttls", "auto", UP, "requires certificate and key files"),
     ],
 )
 async def test_tls_within_a_protocol_needs(

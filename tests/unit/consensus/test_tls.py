@@ -113,7 +113,7 @@ async def test_a_peer_cannot_speak_as_another(secure: SecureCluster) -> None:
     assert "another data directory" in answer["reason"]
     caller = peer_context(*secure.files("b", kind="admin", directory=""))
     answer, _ = await secure.hello(caller, "b")
-    assert "not a peer's" in answer["reason"]
+    assert "not a peer certificate" in answer["reason"]
     answer, _ = await secure.hello(peer_context(*secure.files("b")), "b")
     assert answer["type"] == "hello"
 

@@ -53,8 +53,8 @@ def test_host_names_count_only_where_there_is_no_uri() -> None:
 @pytest.mark.parametrize(
     ("subject", "word"),
     [
-        (None, "not a peer's"),
-        (Subject(CLUSTER, "admin", ("node-1",), "d1"), "not a peer's"),
+        (None, "not a peer certificate"),
+        (Subject(CLUSTER, "admin", ("node-1",), "d1"), "not a peer certificate"),
         (Subject(CLUSTER, PEER, ("node-2",), "d1"), "claims to be node-1"),
         (Subject("other", PEER, ("node-1",), "d1"), "another cluster"),
         (Subject(CLUSTER, PEER, ("node-1",), "d2"), "another data directory"),
@@ -320,7 +320,7 @@ async def test_a_joiner_says_nothing_to_a_stranger(authority: CertificateAuthori
     server, port = served
     pem = await fetch_pinned_ca("127.0.0.1", port, authority.fingerprint, now=NOW)
     assert load_certificates(pem) == [authority.certificate]
-    with pytest.raises(Refused, match=r"of the token: .* nothing was sent"):
+    with pytest.raises(Refused, match=r"the token's cluster: .* nothing was sent"):
         await fetch_pinned_ca("127.0.0.1", port, "0" * 64, now=NOW)
     assert server.received == b""
 

@@ -171,7 +171,11 @@ def test_a_group_may_read_the_secret_that_root_gives_to_another_user(
         pytest.skip("only root can make a file of root")
     file.chmod(mode)
     monkeypatch.setattr(private_files.os, "geteuid", lambda: 1000)
-    with contextlib.nullcontext() if good else pytest.raises(HostEnvironmentError, match="others may read"):
+    with (
+        contextlib.nullcontext()
+        if good
+        else pytest.raises(HostEnvironmentError, match="other users may be able to read")
+    ):
         private_files.check_private_file(file)
 
 
@@ -179,5 +183,5 @@ def test_a_group_may_not_read_ones_own_secret(tmp_path: Path) -> None:
     file = tmp_path / "tls.key"
     file.write_text("secret")
     file.chmod(0o440)
-    with pytest.raises(HostEnvironmentError, match="others may read"):
+    with pytest.raises(HostEnvironmentError, match="other users may be able to read"):
         private_files.check_private_file(file)

@@ -166,7 +166,7 @@ async def test_a_change_that_is_refused_leaves_the_schedule_as_it_was(monkeypatc
     status = {"phase": "Scheduled", "observedGeneration": 0}
     resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
     told = await ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(resource, 0.0)
-    assert (told.phase, told.message) == ("Refused", "no room; its schedule continues unchanged")
+    assert (told.phase, told.message) == ("Refused", "no room; the existing schedule continues unchanged")
 
 
 async def test_a_resource_says_what_to_do_next_as_the_command_line_does(monkeypatch: pytest.MonkeyPatch) -> None:

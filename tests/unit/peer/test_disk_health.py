@@ -50,7 +50,7 @@ def test_missing_inodes_are_told_before_there_are_none(small_disk: Path) -> None
 def test_a_disk_that_has_become_read_only_is_told(small_disk: Path) -> None:
     health = folder(small_disk)
     subprocess.run(["mount", "-o", "remount,ro", str(small_disk)], check=True)
-    assert health.problems() == ["the disk of its data directory is read-only"]
+    assert health.problems() == ["the data directory's disk is read-only"]
     health.close()
 
 

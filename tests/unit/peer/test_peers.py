@@ -83,7 +83,7 @@ async def test_who_answers_nonsense_or_nothing_is_told_with_the_reason(monkeypat
     assert found.unanswered["busy"] == "not[31m now"
     assert all(reason.isprintable() and len(reason) <= 200 for reason in found.unanswered.values())
     assert only.answers == found.answers
-    assert only.unanswered == {"gone": "it is no longer a node of the cluster"}
+    assert only.unanswered == {"gone": "the node is no longer in the cluster"}
 
 
 async def test_a_peer_that_cannot_answer_now_holds_nobody_up() -> None:
@@ -101,7 +101,7 @@ async def test_failed_peers_take_nobodys_turn(monkeypatch: pytest.MonkeyPatch) -
         found = await peers.query_all("health", {})
     assert found.answers == {"good": b"anything"}
     assert set(found.unanswered) == {"failed-1", "failed-2"}
-    assert found.unanswered["failed-2"] == "it was not contacted within 1.5 s"
+    assert found.unanswered["failed-2"] == "the node was not contacted within 1.5 s"
 
 
 async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -47,7 +47,7 @@ def test_all_pods_that_are_named_are_chosen_or_none_unless_fewer_are_wanted() ->
     pods = [pod("db-0"), pod("db-1"), pod("db-2", says="disabled")]
     assert names(PodRule("shop", names=("db-1", "db-0")), pods) == ["db-0", "db-1"]
     for missing in ("db-2", "db-3"):
-        with pytest.raises(Refused, match=f"of the pods shop/db-0,{missing} these .* allow no faults: {missing}"):
+        with pytest.raises(Refused, match=f"these pods of shop/db-0,{missing} .* do not allow faults: {missing}"):
             names(PodRule("shop", names=("db-0", missing)), pods)
         assert names(PodRule("shop", names=("db-0", missing), count=1), pods) == ["db-0"]
 

@@ -75,11 +75,11 @@ def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
     made.close()
     (folder / "undo" / "main").write_text(f"{2**22} 1\n")  # as if its peer was killed
     folder.chmod(0o777)
-    assert "others may read or replace it" in start(folder).stderr
-    with pytest.raises(HostEnvironmentError, match="others may read or replace it"):
+    assert "other users may be able to read or replace it" in start(folder).stderr
+    with pytest.raises(HostEnvironmentError, match="other users may be able to read or replace it"):
         revert_all(folder)
     reaper = subprocess.run(reaper_command(folder), capture_output=True, text=True, timeout=60, check=False)
-    assert "others may read or replace it" in reaper.stderr
+    assert "other users may be able to read or replace it" in reaper.stderr
     assert precious.exists()
 
 

@@ -123,10 +123,10 @@ def test_who_vouches_for_the_host_of_a_secret(public: Path) -> None:
     assert "BEGIN" in read_ca_certificates(path, protects_secret=True, public=True)
     Path(path).chmod(0o666)
     assert "BEGIN" in read_ca_certificates(path, protects_secret=False, public=True)
-    with pytest.raises(PermissionError, match="others can change it"):
+    with pytest.raises(PermissionError, match="other users can change the file"):
         read_ca_certificates(path, protects_secret=True, public=True)
     (public / "text").write_text("no certificate")
-    with pytest.raises(OSError, match="it has none"):
+    with pytest.raises(OSError, match="contains no certificates"):
         read_ca_certificates(str(public / "text"), protects_secret=False)
 
 

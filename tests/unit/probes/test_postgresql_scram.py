@@ -67,5 +67,5 @@ async def test_an_invalid_challenge_is_refused(challenge_template: str) -> None:
     ids=["forged signature", "no signature"],
 )
 async def test_a_server_must_prove_that_it_knows_the_password(final_message: bytes) -> None:
-    with pytest.raises(StoreResponseError, match="does not know the password"):
+    with pytest.raises(StoreResponseError, match="could not prove that it knows the password"):
         await log_in("r={nonce}server,s={salt},i=4096", final_message)

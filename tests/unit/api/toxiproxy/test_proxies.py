@@ -245,7 +245,7 @@ async def test_who_has_no_credentials_gets_none_of_those_that_tls_protects(
         ("POST", "/proxies", {"name": "new", "upstream": "https://pay.test"}),
     ):
         status, answer = await api.call(method, path, body)
-        assert (status, "speaks TLS" in answer["error"]) == (409, True), (method, path)
+        assert (status, "uses TLS" in answer["error"]) == (409, True), (method, path)
     assert api.node.records_without_stats() == (kept.to_record(),)
     assert (await api.call("POST", "/proxies/pay/toxics", {"type": "latency"}))[0] == 200
 
