@@ -88,7 +88,7 @@ async def test_the_end_of_a_peer_names_the_proxies_that_clients_use(tmp_path: Pa
     await proxies.open([(name, "127.0.0.1:0", UP, "", "") for name in ("called", "pooled", "unused")])
     called, pooled = await proxies.shutdown_warnings(["called"])
     assert called.startswith("the proxy called at 127.0.0.1:")
-    assert pooled.endswith(f"and 2 connections with it: point your service at {UP} again")
+    assert pooled.endswith(f"closing 2 connections: point your service at {UP} again")
     proxies.close()
 
 
@@ -210,7 +210,7 @@ async def test_a_certificate_is_kept_and_one_that_is_none_refused(tmp_path: Path
 async def test_bad_words_are_refused(tmp_path: Path, name: str, listen: str, upstream: str) -> None:
     proxies = made(tmp_path)
     await proxies.open()
-    with pytest.raises(UsageError, match="found"):
+    with pytest.raises(UsageError, match=r"found|must have different addresses"):
         await proxies.add(name, listen, upstream)
 
 

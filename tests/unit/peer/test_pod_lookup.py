@@ -74,7 +74,7 @@ def test_a_pod_has_a_container_and_a_node_of_the_cluster() -> None:
     assert (str(found), found.uid, found.container, found.node) == ("shop/a", "uid-a", "web", "node-2")
     (found,) = choose_pods(PodRule("shop", {"app": "web"}, container="proxy"), OPEN, [pod("a")], [], 7, PEERS)
     assert found.container == "proxy"
-    with pytest.raises(Refused, match="no container db: web, proxy"):
+    with pytest.raises(Refused, match="no container db; its containers are web, proxy"):
         names(PodRule("shop", {"app": "web"}, container="db"), [pod("a")])
     with pytest.raises(Refused, match="on the node worker-3, which runs no peer of this cluster"):
         names(RULE, [pod("a", node="worker-3")])
