@@ -20,7 +20,7 @@ _Role = Annotated[Role, Meta(description="one of viewer, operator, admin")]
 class LinkBody(ApiRequestBody, frozen=True):
     """A request to sign in to `raftchaos console` with a link."""
 
-    link: Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH, description="the secret of a link")]
+    link: Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH, description="the secret from a sign-in link")]
 
     def __repr__(self) -> str:
         return "LinkBody()"
@@ -111,6 +111,7 @@ class TokenView(ApiObject, frozen=True):
     created_ms: int
     expires_ms: int
     ended: bool
+    """Whether the token has expired."""
     created_by: str
 
 
@@ -119,9 +120,11 @@ class JoinTokenView(ApiObject, frozen=True):
 
     id: str
     single: bool
+    """Whether only one peer can use the token."""
     created_ms: int
     expires_ms: int
     ended: bool
+    """Whether the token has expired."""
     used_by: str
     """The peer that joined with this token, if it was for a single use."""
     created_by: str
@@ -149,7 +152,7 @@ class Authorities(ApiResponse, frozen=True):
 
     authorities: tuple[AuthorityView, ...]
     behind: dict[str, str]
-    """The nodes that have not yet switched to the newest CA, each with what it still lacks."""
+    """The nodes that have not yet switched to the newest CA, each with a description of what the node still lacks."""
 
 
 class RotatedAuthority(ApiResponse, frozen=True):
@@ -165,6 +168,7 @@ class AuditCaller(ApiObject, frozen=True):
     role: str
     address: str
     way: str
+    """The authentication method, such as `socket`, `token:ID` or `certificate:ID`."""
 
 
 class AuditOutcome(ApiObject, frozen=True):
@@ -176,7 +180,10 @@ class AuditOutcome(ApiObject, frozen=True):
 
 
 class AuditGap(ApiObject, frozen=True):
-    """A range of log indexes that is missing from the trail, because the peer got a snapshot or could not write."""
+    """A range of log indexes that is missing from the audit trail.
+
+    A gap arises when the peer receives a snapshot instead of the entries, or cannot write to the trail.
+    """
 
     first: int = field(name="from")
     last: int = field(name="to")

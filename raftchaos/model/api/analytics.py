@@ -185,7 +185,7 @@ class ForecastPoint(ApiObject, frozen=True):
     low95: float
     high95: float
     naive: float
-    """The baseline that the forecast should beat: the value one season earlier, or else the last value."""
+    """The naive forecast that the model should beat: the value one season earlier, or else the last value."""
 
 
 class Forecast(ApiObject, frozen=True):
@@ -201,7 +201,7 @@ class Forecast(ApiObject, frozen=True):
     notes: tuple[str, ...] = ()
     """Remarks on the forecast, such as how gaps in the data were handled."""
     failures: dict[str, str] = field(default_factory=dict)
-    """The reason for each candidate model that could not be fitted."""
+    """The candidate models that could not be fitted, each with the reason."""
 
 
 class ForecastAnswer(AnalyticsResponse, frozen=True, kw_only=True):
@@ -233,7 +233,10 @@ class Insight(ApiObject, frozen=True):
     actual: float | None = None
     """The observed value, once the prediction is due."""
     error_ratio: float | None = None
-    """The absolute error divided by the interval's extent on that side. Above 1, the prediction missed."""
+    """The absolute error divided by the distance from `predicted` to the bound on the side of the actual value.
+
+    A ratio above 1 means that the actual value fell outside the prediction interval.
+    """
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
@@ -256,7 +259,7 @@ class HealthFactor(ApiObject, frozen=True):
     weight: float
     """The component's share of the health score, from 0 to 1, after unknown components are excluded."""
     impact: float
-    """The amount that this component adds to 100. It is zero or negative, and rounded to hundredths."""
+    """The change that this component makes to a perfect score of 100: zero or negative, rounded to hundredths."""
 
 
 class HealthScore(ApiObject, frozen=True, omit_defaults=True):
@@ -264,7 +267,10 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
 
     target: str
     score: float | None
-    """The score, or null if it is unknown how well the target serves requests. Other components do not suffice."""
+    """The score, or null if there is no data on how well the target serves requests.
+
+    The other components alone are not enough for a score.
+    """
     factors: tuple[HealthFactor, ...]
     """The factors, with the most harmful first."""
     unknown: tuple[str, ...]
@@ -282,7 +288,7 @@ class HealthAnswer(AnalyticsResponse, frozen=True, kw_only=True):
 
 
 class Estimate(ApiObject, frozen=True):
-    """An estimated difference with its 95% confidence interval, unless there is too little independent data for one."""
+    """An estimated difference with its 95% confidence interval. The bounds are null if independent data is scarce."""
 
     value: float
     low: float | None = None

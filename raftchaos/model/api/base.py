@@ -33,7 +33,7 @@ class MissingNode(ApiObject, frozen=True):
 
 
 class ApiResponse(Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
-    """The body of a response. When such an object is an element of a list, it omits the fields below."""
+    """The body of a response. A response object that is nested in a list omits the fields of this base class."""
 
     index: int = 0
     """The Raft index of the state that the response shows."""
@@ -48,19 +48,19 @@ END_OF_TEXT: Final = r"$(?!\n)"
 Flag = Annotated[bool, Meta(description="true or false")]
 Reason = Annotated[
     str,
-    Meta(max_length=limits.MAX_REASON_LENGTH, description=f"a text of at most {limits.MAX_REASON_LENGTH} characters"),
+    Meta(max_length=limits.MAX_REASON_LENGTH, description=f"a string of at most {limits.MAX_REASON_LENGTH} characters"),
 ]
 Name = Annotated[
     str, Meta(max_length=limits.MAX_NAME_LENGTH, pattern=f"^{NAME_PATTERN}{END_OF_TEXT}", description=NAME_RULE)
 ]
 ShortText = Annotated[
-    str, Meta(max_length=limits.MAX_NAME_LENGTH, description=f"a text of at most {limits.MAX_NAME_LENGTH} characters")
+    str, Meta(max_length=limits.MAX_NAME_LENGTH, description=f"a string of at most {limits.MAX_NAME_LENGTH} characters")
 ]
 Address = Annotated[str, Meta(max_length=300, description="HOST:PORT")]
 CertificateRequestPem = Annotated[
     str,
     Meta(
         max_length=limits.MAX_PEM_LENGTH,
-        description=f"a certificate request, PEM, of at most {limits.MAX_PEM_LENGTH} bytes",
+        description=f"a certificate request in PEM format, at most {limits.MAX_PEM_LENGTH} bytes",
     ),
 ]

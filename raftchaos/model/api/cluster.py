@@ -35,7 +35,7 @@ class Quorum(ApiObject, frozen=True, omit_defaults=True):
     has_quorum: bool
     """Whether a majority of the voters is reachable and not recovering."""
     missing: int
-    """The number of additional voters that are needed for a majority, or 0 if there is one."""
+    """The number of additional voters that are needed for a majority, or 0 if a majority is reachable."""
     recovering: tuple[str, ...] = ()
     """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
 
@@ -118,7 +118,9 @@ class NodeView(ApiResponse, frozen=True):
 
     name: str
     incarnation: int
+    """A number that increases with every start of the peer."""
     directory: str
+    """The ID of the peer's data directory."""
     raft_address: str
     api_address: str
     status: NodeStatus
@@ -130,6 +132,7 @@ class NodeView(ApiResponse, frozen=True):
     """The proxies that clients have used recently."""
     version: str
     failed_index: int
+    """The log index at which the node was last declared failed, or 0 if it never was."""
     reasons: tuple[str, ...]
     notifiers: tuple[str, ...]
     environment: str
@@ -177,7 +180,7 @@ class JoinBody(ApiRequestBody, frozen=True):
     token: ShortText = ""
     """The ID of a join token, or empty if the caller itself is allowed to admit peers."""
     proof: Annotated[
-        str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a signature with the join token, base64")
+        str, Meta(max_length=2 * limits.MAX_NAME_LENGTH, description="a base64 signature made with the join token")
     ] = ""
 
     def __post_init__(self) -> None:
@@ -196,7 +199,7 @@ class JoinAnswer(ApiResponse, frozen=True):
     cluster: str
     """The ID of the cluster."""
     members: dict[str, str]
-    """The Raft addresses of the new peer and of all voters, to which it must connect, by name."""
+    """The Raft addresses by node name: the new peer's own, and those of all voters, to which it must connect."""
     certificate: str = ""
     """The new peer's certificate followed by that of its CA, in PEM format."""
     authorities: str = ""
@@ -221,7 +224,9 @@ class HaltAnswer(ApiResponse, frozen=True):
 
     id: str
     logged: bool
-    """Whether the halt is already in the Raft log. If not, every peer that has it proposes it once there is a quorum.
+    """Whether the halt is already in the Raft log.
+
+    If not, every peer that has received the halt proposes it once there is a quorum.
     """
     told: tuple[str, ...]
     """The sorted names of the peers to which the halt was sent directly, including the responding peer.
@@ -235,7 +240,7 @@ class ResumeBody(ApiRequestBody, frozen=True):
 
     halts: Annotated[
         Annotated[tuple[Annotated[str, Meta(min_length=1)], ...], Meta(max_length=1000)] | None,
-        Meta(description="a list of at most 1000 ids of halts, or no such field for all"),
+        Meta(description="a list of at most 1000 halt IDs; omit the field to lift all halts"),
     ] = None
 
 

@@ -48,7 +48,9 @@ class ObservedFault(ApiObject, frozen=True):
     journal: bool
     """Whether the undo journal lists the fault."""
     mark: str
-    """`dormant`, `missing`, `leftOver` or `unreadable`; empty if the machine and the journal agree that it is active.
+    """The state of the fault: `dormant`, `missing`, `leftOver` or `unreadable`.
+
+    It is empty if the machine and the journal agree that the fault is active.
     """
     effect: dict[str, int] = field(default_factory=dict)
     """The counters of what the fault has done so far."""
@@ -121,7 +123,7 @@ class ProxyBody(ApiRequestBody, frozen=True):
         Meta(
             min_length=1,
             max_length=limits.MAX_PROXY_NAME_LENGTH,
-            description=f"a text of at least 1, at most {limits.MAX_PROXY_NAME_LENGTH} characters",
+            description=f"a string of 1 to {limits.MAX_PROXY_NAME_LENGTH} characters",
         ),
     ]
     listen: Address
@@ -144,7 +146,7 @@ class OperationView(ApiObject, frozen=True):
     """Statistics of one kind of command or query that clients sent through a proxy to a database or broker."""
 
     proxy: str
-    """The name of the proxy, or `other` for the combined operations that exceed the limit of tracked ones."""
+    """The name of the proxy, or `other` for the total of all operations beyond the tracking limit."""
     name: str
     """The operation without its values, such as `GET` or `update orders`."""
     requests: int

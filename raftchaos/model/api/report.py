@@ -18,7 +18,7 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TaskPeriod = Literal["before", "faults", "after"]
-"""The time before the first fault of a task, from then until its last fault ended, or after that."""
+"""A period of a task: before the first fault, from the first fault to the end of the last one, or afterward."""
 
 TrafficPeriod = Literal[TaskPeriod, "now"]
 """A period of a task, or the last seconds of a running task."""
@@ -52,7 +52,7 @@ class ReportedProbe(ApiObject, frozen=True):
     asked: int
     """The number of checks. For a traffic probe, the number of requests."""
     bad: int
-    """The number of failed checks. For a traffic probe, the bad requests of the objective that had the most."""
+    """The number of failed checks. For a traffic probe, the highest count of bad requests among its objectives."""
     unknown: int
     """The number of times that the probe could not be run."""
     detected_ms: int | None
@@ -128,16 +128,23 @@ class NoteKind(StrEnum):
     """The topic of a note from a search for weak spots."""
 
     RETRIES = "retries"
+    """Clients multiply a failed request by retrying it."""
     WAITS = "waits"
+    """A fault makes waiting requests pile up."""
     NOT_SEARCHED = "notSearched"
     """A proxy at which faults cannot, or cannot always, be injected into single requests."""
     HELD = "held"
+    """Sets of faults that the service withstood."""
     UNDECIDED = "undecided"
+    """Sets of faults for which the search could not reach a result."""
     OPEN = "open"
+    """Sets of faults that are not settled yet."""
     NEVER_TOGETHER = "neverTogether"
+    """Sets of faults that no single request encountered."""
     KNOWN = "known"
+    """Weak spots that the experiment lists as known, and that were therefore not tried."""
     OUTLOOK = "outlook"
-    """A preview of what a search would encounter, from a search that only observed the traffic."""
+    """A preview of what a full search would encounter. It comes from a search that injected no faults."""
 
 
 class SearchNote(ApiObject, frozen=True):
@@ -164,7 +171,7 @@ class SearchSummary(ApiObject, frozen=True):
     progress: str = ""
     """The progress of the search, or empty once it has ended."""
     without_cell: tuple[tuple[int, ...], ...] = ()
-    """The faults and pairs of faults that need a result but have no entry in `findings.cells`."""
+    """The single faults and pairs that the search must cover, but that have no entry in `findings.cells`."""
 
 
 class TaskReport(ApiResponse, frozen=True, kw_only=True):
@@ -179,6 +186,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     start_ms: int
     """The start of `traffic` and of the probes' states, one minute before the first fault."""
     step_ms: int
+    """The length of each interval of the time series, in milliseconds."""
     off_ms: int
     """The time at which the last fault ended, or 0 if there was no fault."""
     traffic: ReportedTraffic
@@ -196,4 +204,4 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     They are grouped by period: `before` the first fault, during the `faults`, and `after` the last one.
     """
     search: SearchSummary | None = None
-    """The summary of the search for weak spots, if the task is one and has started."""
+    """The summary of the search for weak spots, or null if the task is not a search or has not started."""

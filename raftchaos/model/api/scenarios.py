@@ -10,6 +10,7 @@ class Template(ApiObject, frozen=True):
 
     name: str
     question: str
+    """The question that the experiment answers."""
     text: str
     """The experiment as YAML with comments."""
 

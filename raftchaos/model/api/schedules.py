@@ -22,7 +22,7 @@ class FiringView(ApiObject, frozen=True, omit_defaults=True):
     reason: str = ""
     """The reason why no task was started, if none was."""
     outcome: str = ""
-    """The verdict of the task, or its status until it has ended; empty if the cluster no longer keeps it."""
+    """The task's verdict, or its status while it is unfinished; empty if the cluster no longer stores the task."""
 
 
 class ScheduleView(ApiResponse, frozen=True, kw_only=True):
@@ -43,7 +43,10 @@ class ScheduleView(ApiResponse, frozen=True, kw_only=True):
     digest: str
     """The hexadecimal digest of the schedule's document."""
     saved_by: str
-    """The caller that last saved or resumed the schedule. If it is an API token, tasks start only while it is valid."""
+    """The caller that last saved or resumed the schedule.
+
+    If that caller used an API token, the schedule starts tasks only while the token is valid.
+    """
 
 
 class Schedules(ApiResponse, frozen=True, kw_only=True):

@@ -29,12 +29,15 @@ class PreviewBody(ApiRequestBody, frozen=True):
     ]
     scenarios: Annotated[
         list[Annotated[Any, Meta(extra_json_schema=_REFERENCED_DOCUMENT_SCHEMA)]],
-        Meta(description="a list of the documents that its steps name: ChaosScenario and ChaosOrchestration"),
+        Meta(description="a list of the ChaosScenario and ChaosOrchestration documents that the steps refer to"),
     ] = field(default_factory=list)
     mandate: Annotated[
-        Impersonation | None, Meta(description="a user of Kubernetes, and namespaces that are spared")
+        Impersonation | None, Meta(description="a Kubernetes user, and the namespaces that must not be affected")
     ] = None
-    """The user on whose behalf the caller submits the experiment. It grants no rights: both must be authorized."""
+    """The Kubernetes user on whose behalf the caller submits the experiment.
+
+    This grants no rights: both the caller and the user must be authorized.
+    """
 
 
 class CheckBody(ApiRequestBody, frozen=True):
@@ -80,7 +83,8 @@ TaskId = Annotated[
     Meta(
         min_length=1,
         max_length=limits.MAX_TASK_ID_LENGTH,
-        description=f"at most {limits.MAX_TASK_ID_LENGTH} letters, digits, and . _ - after the first",
+        description=f"at most {limits.MAX_TASK_ID_LENGTH} letters, digits and the characters . _ -, "
+        "starting with a letter or digit",
     ),
 ]
 
@@ -143,7 +147,7 @@ class RunView(ApiObject, frozen=True):
     effects: tuple[Effect, ...]
     """The effect of each fault of the step. The list is empty until the run has ended."""
     why: str = ""
-    """The reason in plain words."""
+    """`reason` in plain words."""
 
 
 class StepDefinition(ApiObject, frozen=True, omit_defaults=True):
@@ -179,6 +183,7 @@ class NodeOutcome(ApiObject, frozen=True):
     reason: str
     runs: int
     touched: int
+    """The number of times that faults took effect on the node."""
     effects: Effect
 
 
@@ -188,7 +193,7 @@ class ProbeCountsUnderFaults(ApiObject, frozen=True):
     asked: int = 0
     """The number of checks. For a traffic probe, the number of requests."""
     bad: int = 0
-    """The number of those that did not meet the expectation."""
+    """The number of checks or requests that did not meet the expectation."""
     outage_ms: int = 0
     """The longest continuous period during which no client was served."""
 
@@ -235,7 +240,7 @@ class ReasonView(ApiObject, frozen=True):
     facts: dict[str, Any] = field(default_factory=dict)
     """The values that belong to the code. A nested reason is an object with its own `code`."""
     probes: tuple[str, ...] = ()
-    """The names of the probes that it is about."""
+    """The names of the probes that the reason concerns."""
 
 
 class AssertionOutcome(ApiObject, frozen=True):
@@ -248,7 +253,7 @@ class AssertionOutcome(ApiObject, frozen=True):
     told: str
     """A sentence that states what was found and what was expected."""
     claim: str = ""
-    """The field of the document that makes the assertion, such as `holdsForShare`; or `ledger`."""
+    """The document field that makes the assertion, such as `holdsForShare`, or `ledger` for a write audit."""
     reason: ReasonView | None = None
     """The code and the facts behind `told`."""
 
@@ -263,7 +268,7 @@ class ServiceOutcome(ApiObject, frozen=True):
     broken: str
     """The reason why the service did not recover; empty if it recovered, or was not checked."""
     unknown: str
-    """The reason why the outcome is unknown, if it is."""
+    """The reason why the outcome is unknown, or empty if it is known."""
     probes: tuple[ProbeOutcome, ...]
     assertions: tuple[AssertionOutcome, ...] = ()
     survived: str = ""
@@ -366,7 +371,7 @@ class SearchStage(ApiObject, frozen=True):
     """The place of a step in a bisection, which tries a fault at several strengths."""
 
     of: str
-    """The name of the bisection. All of its steps have the same name here, and are consecutive."""
+    """The name of the bisection. Its steps are consecutive, and all have the same value in this field."""
     parameter: str
     value: float
 
@@ -411,6 +416,7 @@ class BlastRadiusView(ApiObject, frozen=True):
     max_nodes: int | None
     max_percent: int | None
     at_once: int
+    """The number of nodes that these limits allow to have faults at the same time."""
 
 
 class PreviewAnswer(ApiResponse, frozen=True):

@@ -16,7 +16,7 @@ from raftchaos.model.schema.base import SpecModel, document_keys
 from raftchaos.model.schema.violations import FieldConflict, Violation
 
 _MIN_INTERVAL_SECONDS: Final = 0.1
-"""The shortest pulse or repetition interval. It is limited because every injection locks the undo journal."""
+"""The shortest pulse or repetition interval. There is a minimum because every injection locks the undo journal."""
 _IntervalSeconds = Annotated[float, Meta(ge=_MIN_INTERVAL_SECONDS, le=limits.MAX_STEP_DURATION)]
 
 
@@ -27,12 +27,14 @@ class Pulse(SpecModel):
     still one run with one undo record, and the run stays active for the whole step, including the dormant periods.
     """
 
-    active_seconds: Annotated[_IntervalSeconds, "How long the fault is active each time, in seconds, 0.1 to a day."]
-    dormant_seconds: Annotated[_IntervalSeconds, "How long it is inactive in between, in seconds, 0.1 to a day."]
+    active_seconds: Annotated[_IntervalSeconds, "Length of each active period, in seconds, 0.1 to a day."]
+    dormant_seconds: Annotated[
+        _IntervalSeconds, "Length of each pause between active periods, in seconds, 0.1 to a day."
+    ]
     initial_delay_seconds: Annotated[
         float,
         Meta(ge=0, le=limits.MAX_STEP_DURATION),
-        "How long the run is active before the fault is active for the first time; default 0.",
+        "Delay from the start of the run to the first active period, in seconds; default 0.",
     ] = 0.0
 
 
@@ -42,7 +44,8 @@ class Every(SpecModel):
     seconds: Annotated[_IntervalSeconds | None, "A fixed interval, in seconds, 0.1 to a day."] = None
     mean_seconds: Annotated[
         _IntervalSeconds | None,
-        "Intervals drawn at random with this mean (a Poisson process of the task's seed), in seconds, 0.1 to a day.",
+        "Mean of random intervals, in seconds, 0.1 to a day. The intervals follow a Poisson process that is "
+        "determined by the task's seed.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -60,7 +63,7 @@ class Parameters(SpecModel):
     supports_pods: ClassVar[bool] = False
     """Whether the fault can target Kubernetes pods."""
     requires_pods: ClassVar[bool] = False
-    """Whether the fault can target nothing but pods."""
+    """Whether the fault can target only pods."""
     targets_controllers: ClassVar[bool] = False
     """Whether the fault acts on the controllers of the pods, such as their Deployments.
 
@@ -69,14 +72,15 @@ class Parameters(SpecModel):
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a scenario's parameters overridden by those of a step. Both use the names in documents."""
+        """Return a scenario's parameters overridden by a step's. Both are keyed by their camelCase document names."""
         return {**defaults, **overrides}
 
     @classmethod
     def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
         """Return the parameters with the defaults that make the fault affect everything in a pod.
 
-        The parameters use the names in documents. A narrower selection that they already contain is kept.
+        The parameters are keyed by their camelCase document names. If they already select something narrower, that
+        selection is kept.
         """
         return parameters
 
@@ -88,15 +92,15 @@ class Parameters(SpecModel):
 
 PulseParameter = Annotated[
     Pulse | None,
-    "Activates the fault in pulses: {activeSeconds, dormantSeconds, initialDelaySeconds}; if omitted, it is "
-    "always active.",
+    "Switches the fault on and off repeatedly: {activeSeconds, dormantSeconds, initialDelaySeconds}; if omitted, "
+    "the fault is always active.",
 ]
 """The parameter `pulse` of every continuous fault."""
 
 EveryParameter = Annotated[
     Every | None,
-    "Repeats it while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random ones; if "
-    "omitted, it is done once, and the step ends when its targets serve again.",
+    "Repeats the fault while the step lasts: {seconds} for a fixed interval, {meanSeconds} for random intervals; "
+    "if omitted, the fault is injected once, and the step ends when its targets are serving again.",
 ]
 """The parameter `every` of every one-shot fault."""
 
@@ -129,9 +133,11 @@ class FaultType(Struct, frozen=True, kw_only=True):
 
     type: str
     kind: Literal["continuous", "oneShot"]
-    """A continuous fault has an undo record, is bound to the lease, and has the parameter `pulse`.
+    """Whether the fault stays active until it is reverted.
 
-    A one-shot fault has neither an undo record nor a lease, and has the parameter `every`.
+    A continuous fault has an undo record and the parameter `pulse`. It is reverted when the node's lease expires, that
+    is, when the node has not heard from the leader for too long. A one-shot fault has neither an undo record nor a
+    lease, and has the parameter `every`.
     """
     parameters: ParametersClass
     summary: str
@@ -142,7 +148,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     protocol: Literal["tcp", "http"] | None = None
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float
-    """The longest time that a revert takes. Plus `limits.REVERT_SLACK`, it must fit in `limits.REVERT_BUDGET`."""
+    """The longest time that a revert takes. This plus `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`."""
     activity_phrase: str = "under the fault"
     """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
     example: Mapping[str, Any] = field(default_factory=dict)

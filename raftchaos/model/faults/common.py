@@ -18,12 +18,12 @@ T = TypeVar("T")
 
 
 class CommonParameters(Struct, frozen=True, kw_only=True):
-    """The parameters that choose the place and the timing of a fault."""
+    """The parameters that determine where and when a fault is active."""
 
     proxies: tuple[str, ...]
     """The proxies that the parameter `proxy` names; empty if it is absent."""
     calls: str | None
-    """The host whose calls from pods are affected."""
+    """The parameter `calls`: an external host. The fault affects the calls that pods make to this host."""
     match: dict[str, Any] | None
     """The matcher for connections or requests. Its fields depend on the fault type, so it can only be compared."""
     pulse: Pulse | None

@@ -39,7 +39,7 @@ def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | 
         return None
     # An IPv6 scope may contain any characters, and they would end up in the script that is passed to nft.
     if "%" in text:
-        raise ValueError("an address has no scope here")
+        raise ValueError("IPv6 scope IDs are not supported")
     return ipaddress.ip_network(text)
 
 
@@ -54,7 +54,9 @@ def _validate_host(text: str) -> Violation | None:
     except ValueError:
         return InvalidValue(HOST_RULE)
     address = text.partition("/")[0]
-    return InvalidValue(f"a network without host bits: {network} for the whole of it, or {address} for the one address")
+    return InvalidValue(
+        f"a network without host bits: {network} for the whole network, or {address} for the single address"
+    )
 
 
 def _is_port(value: int | str) -> bool:
@@ -96,16 +98,17 @@ class Namespace(SpecModel):
     name: Annotated[
         Annotated[str, Constraint(_NAMESPACE.fullmatch, "the name of a network namespace, as `ip netns list` shows it")]
         | None,
-        "Its name, as `ip netns list` shows it.",
+        "Name of the namespace, as `ip netns list` shows it.",
     ] = None
     pid: Annotated[
-        Annotated[int, Meta(ge=1, le=_MAX_PID)] | None, "A process that is in it, e.g. the first of a container."
+        Annotated[int, Meta(ge=1, le=_MAX_PID)] | None,
+        "ID of a process in the namespace, such as the first process of a container.",
     ] = None
-    container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its id."] = None
+    container: Annotated[Word | None, "Name of a container on this host, or at least 12 characters of its ID."] = None
 
     def validate(self) -> Violation | None:
         if len(self.to_document()) != 1:
-            return FieldConflict("one of name, pid and container")
+            return FieldConflict("exactly one of name, pid and container")
         return super().validate()
 
     def label(self) -> str:
@@ -120,11 +123,11 @@ class NamespaceParameters(FaultParameters):
 
     namespace: Annotated[
         Namespace | None,
-        "The network namespace, as {name}, {pid} or {container}; if omitted, the one that the peer is in, or that "
-        "of the pod.",
+        "The network namespace, as {name}, {pid} or {container}; if omitted, the peer's namespace, or the pod's when "
+        "targeting pods.",
     ] = None
     interface: Annotated[
-        Interface | None, "Only traffic through this network interface; if omitted, any interface."
+        Interface | None, "The network interface whose traffic is affected; if omitted, any interface."
     ] = None
 
     @property
@@ -133,7 +136,7 @@ class NamespaceParameters(FaultParameters):
         return None
 
     def with_remote_hosts(self, addresses: list[str]) -> Self:
-        """Return a copy whose `remote_hosts` are the addresses to which its host names resolve."""
+        """Return a copy in which `remote_hosts` is replaced by `addresses`, the result of resolving the host names."""
         return self
 
 
@@ -145,18 +148,18 @@ class NetworkParameters(NamespaceParameters):
 
     hosts: Annotated[
         Hosts | None,
-        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of them. Names are looked "
-        "up again while the fault is active; if omitted, every host, loopback excepted.",
+        "Remote hosts: an IP address, a network (10.1.0.0/16), a host name, or a list of these. Host names are "
+        "resolved repeatedly while the fault is active. If omitted, all hosts except loopback.",
     ] = None
     ports: Annotated[
         Ports | None, "Remote ports, for services that this node calls: a number, a range (8000-8010), or a list."
     ] = None
     local_ports: Annotated[
-        Ports | None, "Local ports, for services of this node: a number, a range (8000-8010), or a list."
+        Ports | None, "Local ports, for services that run on this node: a number, a range (8000-8010), or a list."
     ] = None
     protocol: Annotated[
         Literal["tcp", "udp", "icmp"] | None,
-        "Only packets of this protocol (icmp: ICMPv6 too); if omitted, any protocol.",
+        "The protocol whose packets are affected (icmp includes ICMPv6); if omitted, any protocol.",
     ] = None
 
     @property
@@ -170,5 +173,5 @@ class NetworkParameters(NamespaceParameters):
 
     def validate(self) -> Violation | None:
         if self.protocol == "icmp" and (self.ports or self.local_ports):
-            return FieldConflict("no ports together with the protocol icmp, which has none")
+            return FieldConflict("no ports when protocol is icmp, because ICMP has no ports")
         return super().validate()

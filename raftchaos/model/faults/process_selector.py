@@ -21,7 +21,7 @@ SELECTORS: Final = {
     "container": "container",
 }
 """The fields that select processes, each with its name in documents."""
-SELECTION_RULE: Final = "pidFile, name, commandLine, port or container, to say which processes are meant"
+SELECTION_RULE: Final = "pidFile, name, commandLine, port or container, to select the processes"
 
 
 def _is_absolute_path(text: str) -> bool:
@@ -64,19 +64,19 @@ class ProcessSelection(Parameters):
 
     pid_file: Annotated[AbsolutePath | None, "A file that holds the process ID."] = None
     name: Annotated[
-        Pattern | None, "Pattern of the process name, or of its program's file name, e.g. nginx or java*."
+        Pattern | None, "Pattern for the process name or the executable's file name, such as nginx or java*."
     ] = None
     command_line: Annotated[
-        Pattern | None, "Pattern of the whole command line, joined by spaces, e.g. *checkout.jar*."
+        Pattern | None, "Pattern for the whole command line, with arguments joined by spaces, such as *checkout.jar*."
     ] = None
     port: Annotated[
         Annotated[int, Meta(ge=1, le=65_535)] | None,
-        "A TCP port that the process listens on, on the host, or within the container if one is given.",
+        "A TCP port on which the process listens: on the host, or inside `container` if that is set.",
     ] = None
     container: Annotated[
         Word | None,
-        "Name of a Docker or Podman container on this host, or at least 12 characters of the id of any container: "
-        "all its processes.",
+        "Selects all processes of a container: the name of a Docker or Podman container on this host, or at least 12 "
+        "characters of any container's ID.",
     ] = None
 
     @classmethod

@@ -40,41 +40,42 @@ class ConnectionMatch(SpecModel):
     client_address: Annotated[Networks | None, "IP address or network (CIDR) of the client, or a list of them."] = None
     host: Annotated[
         Hosts | None,
-        "Host that the client names in its TLS handshake (SNI), e.g. api.example.com, or a list; * matches any "
-        "characters. A connection without TLS does not match.",
+        "Host name that the client sends in its TLS handshake (SNI), such as api.example.com, or a list; * matches "
+        "any characters. A connection without TLS does not match.",
     ] = None
 
     @property
     def needs_http(self) -> bool:
-        """Whether any field is set that goes beyond the connection, so that requests must be parsed."""
+        """Whether a request-level field, such as `path`, is set, so that requests must be parsed."""
         return any(getattr(self, name) is not None for name in self.__struct_fields__ if name not in _CONNECTION_FIELDS)
 
 
 class BodyRange(SpecModel):
     """A range of body sizes."""
 
-    min: Annotated[ByteCount, "At least this many bytes; default 0."] = 0
-    max: Annotated[ByteCount | None, "At most this many bytes; if omitted, any."] = None
+    min: Annotated[ByteCount, "Minimum size, in bytes; default 0."] = 0
+    max: Annotated[ByteCount | None, "Maximum size, in bytes; if omitted, there is no limit."] = None
 
 
 class RequestMatch(ConnectionMatch):
     """Selects requests. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
-    method: Annotated[HttpTokens | None, "Method of the request, e.g. GET, or a list."] = None
+    method: Annotated[HttpTokens | None, "Request method, such as GET, or a list."] = None
     path: Annotated[
-        Paths | None, "Path of the request without its query, e.g. /api/*, or a list; * matches any characters."
+        Paths | None, "Request path without the query string, such as /api/*, or a list; * matches any characters."
     ] = None
     header: Annotated[
         HeaderPatterns | None,
-        "Headers by name with the value that they must have, or a list; * matches any characters.",
+        "Header names, each with its required value or a list of allowed values; * matches any characters.",
     ] = None
     query: Annotated[
         Annotated[dict[str, Annotated[Globs, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)] | None,
-        "Parameters of the query by name with their value, or a list; * matches any characters.",
+        "Query parameter names, each with its required value or a list of allowed values; * matches any characters.",
     ] = None
     body_bytes: Annotated[
         BodyRange | None,
-        "Size of the request's body, {min, max}; a chunked body, whose size is not known beforehand, does not match.",
+        "Size range of the request body: {min, max}. A chunked body never matches, because its size is not known in "
+        "advance.",
     ] = None
 
 
@@ -83,7 +84,8 @@ class HttpMatch(RequestMatch):
 
     status: Annotated[
         StatusPatterns | None,
-        "Status of the service's response, as 200 or 5xx, or a list; the service has then seen it.",
+        "Status of the service's response, such as 200 or 5xx, or a list. With this field, the request reaches the "
+        "service before the fault applies.",
     ] = None
 
 
@@ -93,9 +95,9 @@ class Sample(SpecModel):
     percent: Annotated[Percent, "Size of the sample, in percent, 0 to 100."]
     by: Annotated[
         ClientKeySpec,
-        "What identifies a user: clientAddress (the default), connection, header:NAME, cookie:NAME, or trace: the "
-        "trace id in `traceparent`, with which all faults of the same percent choose the same traces at every proxy. "
-        "A request without that header or cookie is not in the sample.",
+        "How users are identified: clientAddress (the default), connection, header:NAME, cookie:NAME, or trace. With "
+        "trace, the trace ID in `traceparent` is used, so all faults with the same percent select the same traces at "
+        "every proxy. A request that lacks the header or cookie is not in the sample.",
     ] = "clientAddress"
 
     @property
@@ -105,10 +107,12 @@ class Sample(SpecModel):
 
 
 class ConnectionSample(Sample):
-    """A percentage of the clients or connections. A hash keyed with the task's seed selects the same on every node."""
+    """A percentage of the clients or connections. A hash keyed with the task's seed makes all nodes select alike."""
 
     by: Annotated[
-        Literal["clientAddress", "connection"], "clientAddress (the default), or connection: drawn anew for each."
+        Literal["clientAddress", "connection"],
+        "What is sampled: clientAddress (the default) selects whole clients; connection selects each connection "
+        "independently.",
     ] = "clientAddress"
 
 
@@ -126,19 +130,20 @@ class ProxyParameters(FaultParameters):
     ] = None
     calls: Annotated[
         CalledHost | None,
-        "In pods: the fault affects their TLS calls to this HOST or HOST:PORT (default 443), e.g. api.stripe.com; "
-        "if omitted, their incoming calls.",
+        "When targeting pods: the HOST or HOST:PORT whose TLS calls from the pods are affected, such as "
+        "api.stripe.com (the port defaults to 443); if omitted, the pods' incoming calls are affected.",
     ] = None
     probability: Annotated[
         Probability, "Share of the connections that are affected, 0 to 1; default 1; 0 affects none."
     ] = 1.0
     match: Annotated[
-        ConnectionMatch | None, "Only connections for which all fields match: {clientAddress, host}; if omitted, all."
+        ConnectionMatch | None,
+        "Affects only connections that match all given fields: {clientAddress, host}; if omitted, all connections.",
     ] = None
     sample: Annotated[
         Sample | None,
-        "Affect only a sample of the clients, the same on every node: {percent, by}; the others are counted as "
-        "the control group.",
+        "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
+        "clients form the control group.",
     ] = None
     # The toxiproxy API sets this, so that its toxics apply in the order of their creation.
     order: Annotated[int, INTERNAL] = 0
@@ -149,7 +154,10 @@ class ProxyParameters(FaultParameters):
         return False
 
     def target_proxies(self, available: list[str]) -> list[str]:
-        """Return the names of the targeted proxies. The result includes named proxies that are not `available`."""
+        """Return the names of the targeted proxies.
+
+        These are the proxies that `proxy` names, even if they are not in `available`, or else all of `available`.
+        """
         return list(available) if self.proxy is None else list(self.proxy)
 
 
@@ -158,8 +166,8 @@ class ConnectionFaultParameters(ProxyParameters):
 
     sample: Annotated[
         ConnectionSample | None,
-        "Affect only a sample of the clients, the same on every node: {percent, by}; the others are counted as "
-        "the control group.",
+        "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
+        "clients form the control group.",
     ] = None
 
 
@@ -171,20 +179,22 @@ class RequestSelectionParameters(ProxyParameters):
     ] = 1.0
     match: Annotated[
         RequestMatch | None,
-        "Only requests for which all fields match: {clientAddress, host, method, path, header, query, bodyBytes}; "
-        "if omitted, all.",
+        "Affects only requests that match all given fields: {clientAddress, host, method, path, header, query, "
+        "bodyBytes}; if omitted, all requests.",
     ] = None
     sample: Annotated[
         Sample | None,
-        "Affect only a sample of the users, the same on every node: {percent, by}; the others are counted as the "
-        "control group.",
+        "Affects only a sample of the users: {percent, by}. The sample is the same on every node, and the other users "
+        "form the control group.",
     ] = None
 
 
 class RequestFaultParameters(RequestSelectionParameters):
     """The parameters of a fault that affects HTTP requests without waiting for the service's response."""
 
-    name_fault: Annotated[bool, "Whether the response header Raftchaos-Fault names the fault; default false."] = False
+    name_fault: Annotated[
+        bool, "Whether to add the response header Raftchaos-Fault, which names the fault; default false."
+    ] = False
 
 
 class ResponseFaultParameters(RequestFaultParameters):
@@ -192,8 +202,8 @@ class ResponseFaultParameters(RequestFaultParameters):
 
     match: Annotated[
         HttpMatch | None,
-        "Only requests for which all fields match: {clientAddress, host, method, path, header, query, bodyBytes, "
-        "status}; if omitted, all.",
+        "Affects only requests that match all given fields: {clientAddress, host, method, path, header, query, "
+        "bodyBytes, status}; if omitted, all requests.",
     ] = None
 
 
@@ -202,8 +212,8 @@ class ConnectionOrRequestParameters(ResponseFaultParameters):
 
     probability: Annotated[
         Probability,
-        "Share of the connections (with a matcher or sample of HTTP: of the requests) that are affected, 0 to 1; "
-        "default 1; 0 affects none.",
+        "Share of the connections that are affected, 0 to 1; default 1; 0 affects none. If `match` or `sample` uses "
+        "HTTP fields, this is the share of the requests.",
     ] = 1.0
 
     def needs_http(self) -> bool:
@@ -214,7 +224,7 @@ class ConnectionOrRequestParameters(ResponseFaultParameters):
 
     def validate(self) -> Violation | None:
         if self.name_fault and not self.needs_http():
-            return FieldConflict("nameFault together with a matcher of HTTP, as match: {path: /*}")
+            return FieldConflict("nameFault only together with an HTTP matcher, such as match: {path: /*}")
         return None
 
 

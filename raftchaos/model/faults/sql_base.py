@@ -13,8 +13,8 @@ class StatementMatch(ConnectionMatch):
 
     query: Annotated[
         Globs | None,
-        "Its text with single spaces, ignoring case, such as update orders*, or a list. Commits fail only if "
-        "`commit` is named.",
+        "Pattern for the statement's text, such as update orders*, or a list. Case is ignored, and whitespace is "
+        "collapsed to single spaces. Commits fail only if `commit` is listed explicitly.",
     ] = None
 
 
@@ -22,9 +22,11 @@ class StatementFaultParameters(ConnectionFaultParameters):
     """The parameters of a fault that rejects SQL statements."""
 
     probability: Annotated[
-        Probability, "Share of these statements or sessions that are refused, 0 to 1; default 1; 0 refuses none."
+        Probability,
+        "Share of the matching statements or sessions that are rejected, 0 to 1; default 1; 0 rejects none.",
     ] = 1.0
     match: Annotated[
         StatementMatch | None,
-        "Only statements for which all fields match: {clientAddress, host, query}; if omitted, all that write.",
+        "Affects only statements that match all given fields: {clientAddress, host, query}; if omitted, all "
+        "statements that write.",
     ] = None

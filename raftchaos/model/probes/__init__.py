@@ -7,7 +7,7 @@ Each module is named after one probe type and defines three things:
 - `PROBE`, a `ProbeType`, is the catalog entry that combines the two with a summary and an example.
 
 Most probes are *polled*: a node repeats the check and records each result. The exception is `traffic`, which evaluates
-the requests that pass through the proxies anyway.
+the existing requests that pass through the proxies.
 
 `base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
 `raftchaos.model.state.probe_failures`.

@@ -17,11 +17,11 @@ class AlertParameters(MonitoringServerParameters):
 
     names: Annotated[
         Annotated[list[Text], Meta(min_length=1, max_length=limits.MAX_MATCH_VALUES), ONE_OR_MORE] | None,
-        "Name of an alert, or a list. If Prometheus has no rule of that name, the probe is unknown.",
+        "Name of an alert, or a list. If Prometheus has no rule with that name, the probe's result is unknown.",
     ] = None
     labels: Annotated[
         Annotated[dict[Text, Text], Meta(min_length=1, max_length=limits.MAX_MATCH_VALUES)] | None,
-        "Only alerts with all these labels, such as {severity: critical}.",
+        "Labels that an alert must all have, such as {severity: critical}.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -44,6 +44,6 @@ PROBE = ProbeType(
     type="alert",
     parameters=AlertParameters,
     expect=AlertExpected,
-    summary="none of these alerts of Prometheus or Alertmanager fires",
+    summary="none of the selected Prometheus or Alertmanager alerts is firing",
     example={"parameters": {"url": "http://127.0.0.1:9090", "names": ["HighErrorRate"]}},
 )

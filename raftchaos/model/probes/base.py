@@ -126,7 +126,8 @@ class SecretReference(SpecModel):
     value_from: Annotated[
         str,
         Constraint(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
-        "Name of the file, in the folder of the host that the request is sent to.",
+        "Name of the secret file. The peer reads it from its folder of secrets for the host that the request is sent "
+        "to.",
     ]
 
 
@@ -150,16 +151,19 @@ class WebParameters(SpecModel):
     url: Annotated[Url, "URL, such as http://shop.example:8080/health; redirects are not followed."]
     headers: Annotated[
         ProbeHeaders | None,
-        "Headers of the request by name; the value may be a secret of the peer that runs the probe, `{valueFrom: "
-        "NAME}`.",
+        "Request headers, by name. A value may be `{valueFrom: NAME}`, which refers to a secret on the peer that runs "
+        "the probe.",
     ] = None
     ca_file: Annotated[
         FilePath | None,
-        "File on the node that runs the probe, with the trusted certificates (PEM), instead of the system's.",
+        "PEM file with the CA certificates to trust instead of the system's. The file is on the node that runs the "
+        "probe.",
     ] = None
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     proxy_url: Annotated[
-        Url | None, "An HTTP proxy that leads to the server, such as http://proxy.example:3128; it looks up the name."
+        Url | None,
+        "HTTP proxy through which to reach the server, such as http://proxy.example:3128. The proxy resolves the "
+        "server's name.",
     ] = None
 
     @property
@@ -176,7 +180,9 @@ class WebParameters(SpecModel):
             return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
         is_authenticated = self.verify and self.url.lower().startswith("https:")
         if not is_authenticated:
-            return FieldConflict("https and verify: true for a secret, or others could pose as its host")
+            return FieldConflict(
+                "https and verify: true when sending a secret; otherwise another server could pose as the host"
+            )
         return None
 
 
@@ -200,17 +206,18 @@ class PolledExpected(SpecModel):
 
     error_share_below: Annotated[
         Share,
-        "At most this share of the time may be bad, above 0 and below 1; default 0.05. One burst of "
-        "`hiccupSeconds` does not count.",
+        "Maximum share of the time during which the probe may fail, above 0 and below 1; default 0.05. One burst of "
+        "failures of up to `hiccupSeconds` is not counted.",
     ] = DEFAULT_ERROR_SHARE
 
 
 class TextExpected(SpecModel):
     """The expected content of a text."""
 
-    contains: Annotated[Text | None, "Text that it contains."] = None
+    contains: Annotated[Text | None, "A string that the text must contain."] = None
     matches: Annotated[
-        Regex | None, "Regular expression (RE2) that matches somewhere in it; (?i) before it ignores case."
+        Regex | None,
+        "Regular expression (RE2) that must match somewhere in the text. Prefix it with (?i) to ignore case.",
     ] = None
 
 

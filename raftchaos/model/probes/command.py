@@ -24,16 +24,18 @@ class CommandParameters(SpecModel):
         Meta(min_length=1, max_length=32),
         Constraint(is_command, COMMAND_RULE),
         SECRET_ARGUMENTS,
-        "File name of an executable in the peer's --plugins folder, then its arguments. `pg_isready` and "
-        "`redis-cli ping` succeed even when logins fail: run a query instead.",
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. `pg_isready` and "
+        "`redis-cli ping` succeed even when logins fail, so run a query instead.",
     ]
 
 
 class CommandExpected(PolledExpected):
     """The expected result of the command. All given fields must match."""
 
-    exit_code: Annotated[int, Meta(ge=0, le=255), "Its exit code, 0 to 255; default 0."] = 0
-    output: Annotated[TextExpected | None, "What it prints: {contains, matches}; only the last 64 KiB are read."] = None
+    exit_code: Annotated[int, Meta(ge=0, le=255), "Expected exit code, 0 to 255; default 0."] = 0
+    output: Annotated[TextExpected | None, "Expected output: {contains, matches}. Only the last 64 KiB are read."] = (
+        None
+    )
 
 
 def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | None:
@@ -41,7 +43,7 @@ def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | N
     if command[0] == "pg_isready":
         return "pg_isready succeeds even when logins fail: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:
-        return f"{command[0]} ping exits with 0 even if the server refuses it: expect the output PONG"
+        return f"{command[0]} ping exits with 0 even if the server rejects the command: expect the output PONG"
     return None
 
 
@@ -49,7 +51,7 @@ PROBE = ProbeType(
     type="command",
     parameters=CommandParameters,
     expect=CommandExpected,
-    summary="a command that the operator of the peer allows succeeds",
+    summary="a command succeeds; the peer's operator must have allowed it",
     example={"parameters": {"command": ["check-orders", "--fast"]}},
-    found_description="its output, if that is a number",
+    found_description="the command's output, if it is a number",
 )

@@ -15,7 +15,7 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 class FileParameters(SpecModel):
     """The file to check."""
 
-    path: Annotated[FilePath, "Its path."]
+    path: Annotated[FilePath, "Absolute path of the file."]
 
 
 class FileExpected(PolledExpected):
@@ -24,19 +24,23 @@ class FileExpected(PolledExpected):
     `contains` and `matches` require a file that every user of the machine may read.
     """
 
-    contains: Annotated[Text | None, "Text that it contains."] = None
+    contains: Annotated[Text | None, "A string that the file must contain."] = None
     matches: Annotated[
-        Regex | None, "Regular expression (RE2) that matches somewhere in it; (?i) before it ignores case."
+        Regex | None,
+        "Regular expression (RE2) that must match somewhere in the file. Prefix it with (?i) to ignore case.",
     ] = None
-    exists: Annotated[bool, "Whether it exists; default true."] = True
+    exists: Annotated[bool, "Whether the file must exist (true) or be absent (false); default true."] = True
     changed_within_seconds: Annotated[
-        Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)] | None, "It was changed within this many seconds."
+        Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)] | None,
+        "Maximum time since the file was last modified, in seconds.",
     ] = None
 
     def validate(self) -> Violation | None:
         checks = (self.contains, self.matches, self.changed_within_seconds)
         if not self.exists and any(check is not None for check in checks):
-            return FieldConflict("exists: false alone: nothing else can hold of a file that is not there")
+            return FieldConflict(
+                "exists: false alone, because a missing file has no content or modification time to check"
+            )
         return None
 
 

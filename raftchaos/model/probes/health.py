@@ -20,7 +20,8 @@ class HealthExpected(PolledExpected):
     above: Annotated[
         float,
         Meta(gt=0, le=100),
-        "The score is at least this, above 0, at most 100. A node without traffic has no score: the probe is unknown.",
+        "Minimum health score, above 0, at most 100. A node without traffic has no score, so the probe's result is "
+        "unknown.",
     ]
 
 

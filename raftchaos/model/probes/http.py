@@ -27,8 +27,8 @@ class HttpParameters(WebParameters):
     body: Annotated[RequestBody | None, "Body of the request: text, or data that is sent as JSON."] = None
     keep_alive: Annotated[
         bool,
-        "Whether the connection is kept for the next request, as long-running clients do; default false: each "
-        "request has a new one. Some faults hit only new connections, others only old ones.",
+        "Whether the connection is reused for the next request, as long-running clients do; default false. Some "
+        "faults affect only new connections, and others only existing ones.",
     ] = False
 
 
@@ -37,15 +37,15 @@ class BodyExpected(TextExpected):
 
     json_path: Annotated[
         Annotated[Text, Validator(_validate_json_path)] | None,
-        "JSONPath (RFC 9535) that must find something, such as $.status; with `equals`, that value.",
+        "JSONPath (RFC 9535) that must select a value, such as $.status. If `equals` is set, the value must equal it.",
     ] = None
     equals: Annotated[
-        str | bool | int | float | None, "The value that jsonPath must find: a text, a number, true or false."
+        str | bool | int | float | None, "Expected value at jsonPath: a string, a number, true or false."
     ] = None
 
     def validate(self) -> Violation | None:
         if self.equals is not None and self.json_path is None:
-            return FieldConflict("jsonPath together with equals, to say where that value is")
+            return FieldConflict("jsonPath together with equals, to select the value to compare")
         if self.contains is None and self.matches is None and self.json_path is None:
             return MissingField("contains, matches or jsonPath")
         return None
@@ -55,16 +55,16 @@ class HttpExpected(PolledExpected):
     """The expected response. All given fields must match."""
 
     status: Annotated[
-        StatusPatterns | None, "Status code of the response, such as 200 or 2xx, or a list; default: any of 2xx."
+        StatusPatterns | None, "Expected status code, such as 200 or 2xx, or a list; default: any 2xx status."
     ] = None
-    below_ms: Annotated[Latency | None, "The whole response arrives in less than this many milliseconds."] = None
+    below_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
     headers: Annotated[
         Annotated[dict[HttpToken, Globs], Meta(max_length=limits.MAX_MATCH_VALUES)] | None,
-        "Headers of the response, each with its value or a list of allowed values; * stands for any characters.",
+        "Expected response headers, each with its value or a list of allowed values; * matches any characters.",
     ] = None
     body: Annotated[
         BodyExpected | None,
-        "What the body must contain: {contains, matches, jsonPath, equals}; only the first MiB is read.",
+        "Expected content of the body: {contains, matches, jsonPath, equals}. Only the first MiB is read.",
     ] = None
 
 

@@ -21,22 +21,22 @@ class KubernetesParameters(SpecModel):
 
     selector: Annotated[
         Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
-        "Labels that a pod must have, all of them; if omitted, all pods of the namespace.",
+        "Labels that a pod must all have; if omitted, all pods in the namespace.",
     ] = None
-    namespace: Annotated[_Name, "Their namespace; default: default."] = "default"
+    namespace: Annotated[_Name, "Namespace of the pods; default: `default`."] = "default"
 
 
 class KubernetesExpected(PolledExpected):
     """The expected state of the selected pods as a group."""
 
-    ready_at_least: Annotated[_Count, "Minimum number that are ready; default 1."] = 1
+    ready_at_least: Annotated[_Count, "Minimum number of ready pods; default 1."] = 1
     not_ready_at_most: Annotated[
         _Count | None,
-        "Maximum number that are not ready, except those of finished jobs; if omitted, any number.",
+        "Maximum number of pods that are not ready, not counting pods of finished jobs; if omitted, there is no limit.",
     ] = None
     restarts_at_most: Annotated[
         _Count | None,
-        "Maximum number of restarts of their containers since the probe began; if omitted, any number.",
+        "Maximum number of container restarts in the pods since the probe began; if omitted, there is no limit.",
     ] = None
 
 
@@ -46,5 +46,5 @@ PROBE = ProbeType(
     expect=KubernetesExpected,
     summary="pods are ready, and do not restart",
     example={"parameters": {"namespace": "shop", "selector": {"app": "web"}}, "expect": {"readyAtLeast": 2}},
-    found_description="how many pods are ready",
+    found_description="the number of ready pods",
 )

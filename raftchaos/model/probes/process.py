@@ -17,10 +17,10 @@ class ProcessParameters(SpecModel):
     """The processes to count. If both patterns are given, both must match."""
 
     name: Annotated[
-        Text | None, "Pattern of the process name, or of its program's file name, such as nginx or java*."
+        Text | None, "Pattern for the process name or the executable's file name, such as nginx or java*."
     ] = None
     command_line: Annotated[
-        Text | None, "Pattern of the whole command line, joined by spaces, such as *checkout.jar*."
+        Text | None, "Pattern for the whole command line, with arguments joined by spaces, such as *checkout.jar*."
     ] = None
 
     def validate(self) -> Violation | None:
@@ -30,14 +30,14 @@ class ProcessParameters(SpecModel):
 class ProcessExpected(PolledExpected):
     """The expected number of running processes. A frozen process does not count as running."""
 
-    at_least: Annotated[_Count, "At least this many; default 1."] = 1
-    at_most: Annotated[_Count | None, "At most this many; if omitted, any number."] = None
+    at_least: Annotated[_Count, "Minimum number of matching processes; default 1."] = 1
+    at_most: Annotated[_Count | None, "Maximum number of matching processes; if omitted, there is no limit."] = None
 
     def validate(self) -> Violation | None:
         if not self.at_least and self.at_most is None:
-            return FieldConflict("atMost together with atLeast: 0, or it always holds")
+            return FieldConflict("atMost when atLeast is 0; otherwise the probe could never fail")
         if self.at_most is not None and self.at_most < self.at_least:
-            return FieldConflict(f"an atLeast of no more than {self.at_most}, which is atMost")
+            return FieldConflict(f"atLeast to be no more than atMost ({self.at_most})")
         return None
 
 
@@ -45,7 +45,7 @@ PROBE = ProbeType(
     type="process",
     parameters=ProcessParameters,
     expect=ProcessExpected,
-    summary="a program runs",
+    summary="a program is running",
     example={"parameters": {"name": "nginx"}},
-    found_description="how many such processes there are",
+    found_description="the number of matching processes",
 )

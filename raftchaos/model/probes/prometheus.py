@@ -17,25 +17,25 @@ class PrometheusParameters(MonitoringServerParameters):
 
     query: Annotated[
         Text,
-        "An instant query in PromQL. If it finds no series, or NaN, the probe is unknown; add `or vector(0)` if "
-        "nothing means zero.",
+        "An instant query in PromQL. If it returns no series or NaN, the probe's result is unknown. Add `or "
+        "vector(0)` to treat an empty result as zero.",
     ]
 
 
 class PrometheusExpected(PolledExpected):
     """The range in which every value of the query must lie. At least one field is required."""
 
-    above: Annotated[_Value | None, "Each value is above this."] = None
-    below: Annotated[_Value | None, "Each value is below this."] = None
-    equals: Annotated[_Value | None, "Each value equals this."] = None
+    above: Annotated[_Value | None, "Every value must be above this number."] = None
+    below: Annotated[_Value | None, "Every value must be below this number."] = None
+    equals: Annotated[_Value | None, "Every value must equal this number."] = None
 
     def validate(self) -> Violation | None:
         if self.above is None and self.below is None and self.equals is None:
-            return MissingField("above, below or equals, as below: 0.01")
+            return MissingField("above, below or equals, such as below: 0.01")
         if self.equals is not None and (self.above is not None or self.below is not None):
-            return FieldConflict("equals alone, or above and below")
+            return FieldConflict("either equals or a range (above, below), not both")
         if self.above is not None and self.below is not None and self.above >= self.below:
-            return FieldConflict("above to be less than below: no value is both")
+            return FieldConflict("`above` to be less than `below`; otherwise no value can satisfy both")
         return None
 
 

@@ -19,14 +19,17 @@ class TrafficParameters(SpecModel):
 
     proxy: Annotated[
         Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)] | None,
-        "Only what comes through the proxies of this name; if omitted, through all, also those with faults.",
+        "Evaluates only traffic through the proxies with this name; if omitted, all proxies, including those with "
+        "faults.",
     ] = None
     endpoint: Annotated[
-        _Endpoint | None, "Only requests of this endpoint, as `raftchaos analytics` names it; if omitted, all."
+        _Endpoint | None,
+        "Evaluates only requests to this endpoint, named as in `raftchaos analytics`; if omitted, all endpoints.",
     ] = None
     load: Annotated[
         _Endpoint | None,
-        "Only the requests of this load (`spec.load`), as it sees them, also those that go through no proxy.",
+        "Evaluates only the requests of this load (`spec.load`), as measured by their sender. Requests that do not "
+        "pass through a proxy are included.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -37,8 +40,10 @@ class TrafficParameters(SpecModel):
 class LatencyObjective(SpecModel):
     """A latency objective: the share of requests that must be answered within a time limit."""
 
-    below_ms: Annotated[Latency, "Milliseconds in which they get their whole response."]
-    for_share: Annotated[Share, "Share of the requests that must be so fast, above 0 and below 1; default 0.95."] = 0.95
+    below_ms: Annotated[Latency, "Time limit for receiving the whole response, in milliseconds."]
+    for_share: Annotated[
+        Share, "Share of the requests that must meet the time limit, above 0 and below 1; default 0.95."
+    ] = 0.95
 
 
 class TrafficExpected(SpecModel):
@@ -46,20 +51,21 @@ class TrafficExpected(SpecModel):
 
     error_share_below: Annotated[
         Share | None,
-        "At most this share of the requests fails, above 0 and below 1, such as 0.01. A request counts once, when "
-        "it ends. A status of 500 or above is a failure (for a load, 400 or above), so 404 and 429 through a "
-        "proxy are not failures. An error with which Redis, PostgreSQL or MySQL say that they cannot serve, such "
-        "as READONLY, is a failure. One burst of `hiccupSeconds` does not count.",
+        "Maximum share of the requests that may fail, above 0 and below 1, such as 0.01. Each request is counted "
+        "once, when it ends. A status of 500 or above is a failure (for a load, 400 or above), so 404 and 429 through "
+        "a proxy are not failures. Redis, PostgreSQL and MySQL errors that mean the server cannot serve requests, "
+        "such as READONLY, are failures too. One burst of failures of up to `hiccupSeconds` is not counted.",
     ] = None
     latency: Annotated[LatencyObjective | None, "Latency objective: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[
-        Annotated[float, Meta(gt=0, le=1e9)] | None, "More than this many requests per second succeed."
+        Annotated[float, Meta(gt=0, le=1e9)] | None,
+        "The number of successful requests per second must exceed this value.",
     ] = None
 
     def validate(self) -> Violation | None:
         objectives = (self.error_share_below, self.latency, self.requests_per_second_above)
         if all(objective is None for objective in objectives):
-            return MissingField("at least one expectation, as errorShareBelow: 0.01")
+            return MissingField("at least one expectation, such as errorShareBelow: 0.01")
         return None
 
 
@@ -67,6 +73,6 @@ PROBE = ProbeType(
     type="traffic",
     parameters=TrafficParameters,
     expect=TrafficExpected,
-    summary="what the peers' proxies relay: share of errors, latency, requests per second",
+    summary="the traffic through the proxies meets objectives for errors, latency or throughput",
     example={"expect": {"errorShareBelow": 0.01}},
 )

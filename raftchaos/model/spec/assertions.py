@@ -25,52 +25,56 @@ SUBJECT_FIELDS: Final = {
 class Assertion(SpecModel):
     """A condition on a probe, on a proxy, or on all recorded metrics."""
 
-    probe: Annotated[StepName | None, "Name of the probe of the steady state that it is about."] = None
-    proxy: Annotated[ProxyName | None, "Name of the proxy that it is about, on all nodes together."] = None
+    probe: Annotated[StepName | None, "Name of the steady-state probe that the assertion applies to."] = None
+    proxy: Annotated[
+        ProxyName | None, "Name of the proxy that the assertion applies to, combined across all nodes."
+    ] = None
     holds_for_share: Annotated[
         Annotated[float, Meta(gt=0, le=1)] | None,
-        "For a probe: at least this share of its results is as expected (for traffic: of the requests), above 0, "
-        "at most 1, such as 0.99. A missing result counts as unexpected.",
+        "For a probe: minimum share of its results that must be good, above 0, at most 1, such as 0.99. For a traffic "
+        "probe, this is a share of the requests. A missing result counts as bad.",
     ] = None
     detects_within_seconds: Annotated[
         Duration | None,
-        "For a probe: its first unexpected result comes within this many seconds of the first fault. With an "
-        "`alert`: your monitoring notices.",
+        "For a probe: maximum time from the first fault to the probe's first bad result, in seconds. With an `alert` "
+        "probe, this checks that your monitoring notices the fault.",
     ] = None
     recovers_within_seconds: Annotated[
-        Duration | None, "For a probe: it holds again within this many seconds after the last fault was reverted."
+        Duration | None,
+        "For a probe: maximum time from reverting the last fault until the probe passes again, in seconds.",
     ] = None
     retry_amplification_below: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,
-        "For a proxy: while faults are active, the request rate grows by less than this factor, 1 to 1000.",
+        "For a proxy: while faults are active, the request rate must grow by less than this factor, 1 to 1000.",
     ] = None
     breaker_opens_within_seconds: Annotated[
         Duration | None,
-        "For a proxy: requests to it stop within this many seconds of the first fault, while it is active.",
+        "For a proxy: maximum time from the first fault until clients stop sending requests, in seconds. They must "
+        "stop while the fault is active.",
     ] = None
     unexpected_anomalies_at_most: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
-        "The peers find at most this many anomalies that the faults on their own node do not explain, 0 to 1000. The "
-        "task waits for their analysis, up to 80 s after the last fault.",
+        "Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000. The task waits up "
+        "to 80 s after the last fault for the peers' analysis.",
     ] = None
 
     def validate(self) -> Violation | None:
-        claims = self._claims()
-        if len(claims) != 1:
+        kinds = self._given_kinds()
+        if len(kinds) != 1:
             return FieldConflict(f"exactly one of {', '.join(SUBJECT_FIELDS)}")
-        subject = SUBJECT_FIELDS[claims[0]]
+        subject = SUBJECT_FIELDS[kinds[0]]
         given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
         required_subjects = [subject] if subject else []
         if given_subjects != required_subjects:
             requirement = f"the name of a {subject} next to it" if subject else "neither probe nor proxy next to it"
-            return FieldConflict(f"{claims[0]} with {requirement}")
+            return FieldConflict(f"{kinds[0]} with {requirement}")
         return super().validate()
 
-    def _claims(self) -> list[AssertionKind]:
+    def _given_kinds(self) -> list[AssertionKind]:
         fields = self.to_document()
-        return [claim for claim in SUBJECT_FIELDS if claim in fields]
+        return [kind for kind in SUBJECT_FIELDS if kind in fields]
 
     def resolve(self) -> ResolvedAssertion:
         """Return the assertion in the form that the replicated log stores."""
-        (claim,) = self._claims()
-        return ResolvedAssertion(claim, float(self.to_document()[claim]), self.probe or self.proxy or "")
+        (kind,) = self._given_kinds()
+        return ResolvedAssertion(kind, float(self.to_document()[kind]), self.probe or self.proxy or "")

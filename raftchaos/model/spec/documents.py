@@ -32,7 +32,7 @@ API_VERSION: Final = "raftchaos.io/v1"
 
 Variables = Annotated[
     dict[Annotated[str, Constraint(is_variable_name, VARIABLE_RULE)], Annotated[Any, Validator(validate_has_value)]],
-    Constraint(fits_variable_limit, f"at most {limits.MAX_VARIABLES_SIZE:,} bytes, and numbers of 64 bits"),
+    Constraint(fits_variable_limit, f"at most {limits.MAX_VARIABLES_SIZE:,} bytes, with numbers that fit in 64 bits"),
 ]
 """The values of an experiment's variables, by name."""
 
@@ -40,107 +40,114 @@ Variables = Annotated[
 class Metadata(SpecModel):
     """The name, namespace, labels and annotations of a document."""
 
-    name: Annotated[Name, "Name of the document: lower-case letters, digits and inner hyphens."]
+    name: Annotated[
+        Name, "Name of the document: lower-case letters, digits and hyphens, not starting or ending with a hyphen."
+    ]
     namespace: Annotated[
-        Name | None, "Namespace for pods that the document names without one; if omitted, `default`."
+        Name | None, "Default namespace for the pods that the document selects; if omitted, `default`."
     ] = None
-    labels: Annotated[dict[str, str], "Labels: for Kubernetes, and for people; they change nothing here."] = {}
+    labels: Annotated[
+        dict[str, str], "Labels for Kubernetes and for human readers. They do not affect the experiment."
+    ] = {}
     annotations: Annotated[
-        dict[str, str], "Annotations: for Kubernetes, and for people; they change nothing here."
+        dict[str, str], "Annotations for Kubernetes and for human readers. They do not affect the experiment."
     ] = {}
 
 
 class OrchestrationSpec(SpecModel):
     """The faults of an experiment, their targets, the conditions for passing, and the safety limits."""
 
-    description: Annotated[Description, "The question that the experiment answers, for people."] = ""
+    description: Annotated[Description, "Free text that states the question that the experiment answers."] = ""
     environment: Annotated[
         Name | None,
-        "Which environment it is meant for, such as prod. Nodes whose peers were started with `--environment` "
-        "accept only experiments with the same value.",
+        "The environment that the experiment is meant for, such as prod. Nodes whose peers were started with "
+        "`--environment` accept only experiments with the same value.",
     ] = None
     coordination_mode: Annotated[
         Literal["parallel", "sequential", "leaderAssigned", "peerToPeer"],
-        "parallel: all targets run a step together; sequential: one target after another runs all steps; "
-        "leaderAssigned: each step is given to the least loaded target; peerToPeer: targets take the steps "
-        "themselves.",
+        "How steps are distributed among the targets. parallel: all targets run a step together; sequential: one "
+        "target after another runs all steps; leaderAssigned: each step is assigned to the least loaded target; "
+        "peerToPeer: targets claim steps themselves.",
     ] = "parallel"
-    target_nodes: Annotated[TargetNodes, "Which nodes; default: all active ones."] = TargetNodes()
-    variables: Annotated[Variables, "Values by name; `{{ name }}` stands for one of them elsewhere."] = {}
+    target_nodes: Annotated[TargetNodes, "The nodes to target; default: all active nodes."] = TargetNodes()
+    variables: Annotated[Variables, "Named values that other fields can refer to as `{{ name }}`."] = {}
     steady_state: Annotated[
         list[Probe],
         Meta(max_length=limits.MAX_PROBES),
-        "Conditions that the service must meet before the first fault (otherwise none is injected), while the "
-        "steps run (otherwise the task is aborted), and after them.",
+        "Conditions that the service must meet before the first fault (otherwise no fault is injected), while the "
+        "steps run (otherwise the task is aborted), and after the steps.",
     ] = []
     recover_within_seconds: Annotated[
         Duration,
-        "How long after the last fault the service may need until the steady state holds again, in seconds, above "
-        "0, at most a day; default 60.",
+        "Time that the service has to return to its steady state after the last fault, in seconds, above 0, at most a "
+        "day; default 60.",
     ] = DEFAULT_RECOVER_WITHIN_SECONDS
     load: Annotated[
         list[Load],
         Meta(max_length=limits.MAX_LOADS),
-        "Requests that a service gets from the acceptance of the task until its end.",
+        "Requests that raftchaos sends to a service from the time the task is accepted until it ends.",
     ] = []
     steps: Annotated[
         list[Step], Meta(min_length=1, max_length=limits.MAX_STEPS), "The steps, which run one after another."
     ] = []
     explore: Annotated[
         Explore | None,
-        "Instead of steps: a search for the smallest sets of faults that break the service, {entry, proxies, …}.",
+        "Alternative to steps: a search for the smallest sets of faults that break the service, {entry, proxies, …}.",
     ] = None
     hooks: Annotated[
-        list[Hook], Meta(max_length=limits.MAX_HOOKS), "What is done before the first fault and at the end."
+        list[Hook],
+        Meta(max_length=limits.MAX_HOOKS),
+        "Actions that run before the first fault or at the end of the task.",
     ] = []
     assertions: Annotated[
         list[Assertion],
         Meta(max_length=limits.MAX_PROBES),
-        "What else must be true for the task to pass, decided at its end on all that was recorded.",
+        "Additional conditions for the task to pass. They are evaluated at the end, over all recorded data.",
     ] = []
     safety: Annotated[Safety, "Safety limits."] = Safety()
     schedule: Annotated[
-        ScheduleField, "When the cluster runs it by itself: a cron line, or {cron, at, meanSecondsBetween, …}."
+        ScheduleField,
+        "When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween, …}.",
     ] = None
     concurrency_policy: Annotated[
         Literal["Forbid", "Allow", "Replace"],
-        "If it is due while its last task is unfinished: Forbid (the default) leaves it out, Allow starts one "
-        "more, Replace cancels the old one first.",
+        "What happens if a scheduled experiment is due while its previous task is unfinished. Forbid (the default): "
+        "no new task starts; Allow: another task starts; Replace: the previous task is canceled first.",
     ] = "Forbid"
     max_iterations: Annotated[
         int,
         Meta(ge=1, le=limits.MAX_ITERATIONS),
-        "How often the steps are run through, 1 to 1000; default 1. The first iteration with a failure is the last "
-        "one.",
+        "Number of times to run the steps, 1 to 1000; default 1. The task stops after the first iteration with a "
+        "failure.",
     ] = 1
     rollout: Annotated[
         Rollout | None,
-        "Runs through the steps on a few targets first, then on more of them, as long as the steady state holds. "
-        "Needs steadyState and the mode parallel.",
+        "Runs the steps on a few targets first, and then on more as long as the steady state holds. Requires "
+        "steadyState and coordinationMode: parallel.",
     ] = None
     retarget: Annotated[
         Literal["never", "replacements"],
-        "What happens if a process or a pod ends while a fault affects it: never (the default): the "
-        "fault ends with it; replacements: what takes its place gets the fault for the rest of the time, at most "
-        f"{limits.MAX_RETARGETS} times on each node. Not in the mode peerToPeer, where any node may take the rest.",
+        "What happens if a process or pod exits while a fault affects it. never (the default): the fault ends too; "
+        f"replacements: the fault moves to the replacement for the remaining time, at most {limits.MAX_RETARGETS} "
+        "times on each node. Not available in peerToPeer mode, where any node could claim the remaining time.",
     ] = "never"
     seed: Annotated[
         Annotated[int, Meta(ge=0, le=MAX_SEED)] | None,
-        "Seed of every random choice; default: a hash of the document's name.",
+        "Seed for all random choices; default: a hash of the document's name.",
     ] = None
     steps_in_parallel: Annotated[
         bool,
-        "Whether the steps run side by side instead of one after another; default false. Those that do the same to "
-        "one target still wait for each other.",
+        "Whether the steps run concurrently instead of one after another; default false. Steps that inject the same "
+        "fault into the same target still wait for each other.",
     ] = False
     enable_reporting: Annotated[bool, "Whether nodes keep their measurements for the report; default true."] = True
     target_pods: Annotated[
-        TargetPods | None, "Instead of nodes: which pods of Kubernetes. A step may name its own."
+        TargetPods | None, "The Kubernetes pods to target instead of nodes. A step can override this."
     ] = None
     target_services: Annotated[
         list[TargetService],
         Meta(max_length=limits.MAX_STEP_SERVICES),
-        "Instead of nodes: Kubernetes services whose pods are the targets. A step may name its own.",
+        "Kubernetes services whose pods are targeted instead of nodes. A step can override this.",
     ] = []
 
     def validate(self) -> Violation | None:
@@ -150,7 +157,7 @@ class OrchestrationSpec(SpecModel):
 class ChaosOrchestration(SpecModel):
     """An experiment: steps that inject faults, and the nodes or pods that they target."""
 
-    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
+    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the document format: raftchaos.io/v1."]
     kind: Annotated[Literal["ChaosOrchestration"], "Kind of the document."]
     metadata: Annotated[Metadata, "Name and labels of the document."]
     spec: Annotated[OrchestrationSpec, "The faults, their targets, and the safety limits."]
@@ -159,7 +166,7 @@ class ChaosOrchestration(SpecModel):
 class ScenarioSpec(SpecModel):
     """A group of faults that are injected together."""
 
-    description: Annotated[Description, "What the scenario simulates, for people."] = ""
+    description: Annotated[Description, "Free text that describes what the scenario simulates."] = ""
     faults: Annotated[
         list[ScenarioFault],
         Meta(min_length=1, max_length=limits.MAX_SCENARIO_FAULTS),
@@ -170,7 +177,7 @@ class ScenarioSpec(SpecModel):
 class ChaosScenario(SpecModel):
     """A named group of faults with default parameters, which the steps of experiments can refer to."""
 
-    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the language: raftchaos.io/v1."]
+    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the document format: raftchaos.io/v1."]
     kind: Annotated[Literal["ChaosScenario"], "Kind of the document."]
     metadata: Annotated[Metadata, "Name and labels of the document."]
     spec: Annotated[ScenarioSpec, "Faults that are injected together."]

@@ -13,17 +13,17 @@ from raftchaos.model.schema.values import StepName
 class Hook(SpecModel):
     """An HTTP request or a command. `parameters` and `expect` are the same as for a probe of that type."""
 
-    name: Annotated[StepName, "Name of the hook, unique in the orchestration."]
+    name: Annotated[StepName, "Name of the hook, unique within the experiment."]
     at: Annotated[
         list[Literal["start", "end"]],
         Meta(min_length=1),
         UNIQUE_ITEMS,
-        "When: start (before the first fault, which waits for it), end (after the last one is reverted and the "
-        "service was watched), or both.",
+        "When the hook runs: start (before the first fault, which waits for the hook), end (after the last fault is "
+        "reverted and the service's recovery has been observed), or both.",
     ]
-    type: Annotated[Literal["http", "command"], "What is done, see [probes.md](probes.md)."]
-    parameters: Annotated[dict[str, Any], "As those of a probe of this type."] = {}
-    expect: Annotated[dict[str, Any], "What counts as success, as in a probe."] = {}
+    type: Annotated[Literal["http", "command"], "Type of the action: http or command. See [probes.md](probes.md)."]
+    parameters: Annotated[dict[str, Any], "The same parameters as for a probe of this type."] = {}
+    expect: Annotated[dict[str, Any], "The result that counts as success, as for a probe of this type."] = {}
     timeout_seconds: Annotated[
-        float, Meta(gt=0, le=60), "How long one attempt may take, in seconds, above 0, at most 60; default 10."
+        float, Meta(gt=0, le=60), "Time limit for one attempt, in seconds, above 0, at most 60; default 10."
     ] = 10.0

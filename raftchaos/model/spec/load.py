@@ -17,15 +17,17 @@ class Load(LoadParameters):
     accepted until it ends.
     """
 
-    name: Annotated[StepName, "Name of the load, unique in the orchestration; probes of traffic name it."]
+    name: Annotated[
+        StepName, "Name of the load, unique within the experiment. Traffic probes refer to the load by this name."
+    ]
     from_: Annotated[
         SourceNodes,
-        "Which nodes send it: one (the default; another takes over if it is lost), targets, {names} or {selector}; "
-        "they share the rate.",
+        "The nodes that send the load: one (the default; another node takes over if that one is lost), targets, "
+        "{names} or {selector}. The request rate is divided among them.",
     ] = field(default="one", name="from")
 
     def implied_assertions(self) -> tuple[ResolvedAssertion, ...]:
-        """Return the assertion that the write audit passes, if the load has one."""
+        """Return the assertion that the write audit (`ledger`) passes, or nothing if the load has no write audit."""
         return () if self.ledger is None else (ResolvedAssertion(AssertionKind.LEDGER, 0.0, self.name),)
 
     def resolve(self) -> ResolvedLoad:

@@ -30,9 +30,12 @@ class StrengthSearch(SpecModel):
     recovered.
     """
 
-    parameter: Annotated[str, Meta(min_length=1), "Name of the parameter that changes, such as latencyMs."]
-    from_: Annotated[_Strength, "Its weakest value, above 0."] = field(name="from")
-    to: Annotated[_Strength, "Its strongest value, above 0; less than `from` if less is stronger."]
+    parameter: Annotated[str, Meta(min_length=1), "Name of the fault parameter to vary, such as latencyMs."]
+    from_: Annotated[_Strength, "The parameter's weakest value, above 0."] = field(name="from")
+    to: Annotated[
+        _Strength,
+        "The parameter's strongest value, above 0. It is less than `from` if smaller values make the fault stronger.",
+    ]
 
     def validate(self) -> Violation | None:
         if self.from_ == self.to:
@@ -64,7 +67,7 @@ class Ramp(StrengthSearch):
     steps: Annotated[
         int,
         Meta(ge=2, le=_MAX_STAGES),
-        "How many values, each stronger than the last by the same factor, 2 to 24; default 5.",
+        "Number of values, 2 to 24; default 5. Each is stronger than the previous one by the same factor.",
     ] = 5
 
     @property
@@ -74,7 +77,10 @@ class Ramp(StrengthSearch):
 
 
 class StepVariant(NamedTuple):
-    """The faults of a step at one strength. `value` is None if the step has neither a ramp nor a search."""
+    """The faults of a step at one strength.
+
+    `value` is the strength, or None if the step has neither a ramp nor a search.
+    """
 
     faults: tuple[ResolvedFault, ...]
     value: float | None
@@ -91,12 +97,12 @@ def expand_step(
         faults = resolve_step_faults(context, step, scenarios)
         return None if faults is None else [StepVariant(faults, None)]
     if series.parameter in parameters:
-        actual = f"{series.parameter}, which grows from {series.from_:g} to {series.to:g}"
+        actual = f"{series.parameter}, which is already varied from {series.from_:g} to {series.to:g}"
         context.problems.add(
             context.origin,
             (*context.path, "parameters", series.parameter),
             actual,
-            FieldConflict("no value of its own"),
+            FieldConflict("no fixed value for it"),
         )
         return None
     variants: list[StepVariant] = []

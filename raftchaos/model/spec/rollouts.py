@@ -28,16 +28,18 @@ class Rollout(SpecModel):
     stages: Annotated[
         list[_StageSize],
         Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES),
-        "How many targets each stage has, growing: numbers, or percentages such as 10%, rounded up. The targets of "
-        "a stage are among those of the next one; a stage that adds none is left out.",
+        "Number of targets in each stage, in increasing order: counts, or percentages such as 10% (rounded up). Each "
+        "stage includes the targets of the previous one. A stage that adds no targets is skipped.",
     ]
     hold_seconds: Annotated[
         Delay,
-        "How long the steady state must continue to hold after the last fault of a stage before the next one begins, "
-        "in seconds; default 60.",
+        "Time for which the steady state must hold after a stage's last fault before the next stage begins, in "
+        "seconds; default 60.",
     ] = _DEFAULT_HOLD_SECONDS
     group_by: Annotated[
-        Label | None, "A label that all targets have, such as zone: those of one group join before those of the next."
+        Label | None,
+        "A label that all targets have, such as zone. Targets are added group by group, according to the label's "
+        "value.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -45,7 +47,7 @@ class Rollout(SpecModel):
         for size_type in (int, str):
             sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, size_type)]
             if any(earlier >= later for earlier, later in pairwise(sizes)):
-                return InvalidValue("stages that grow")
+                return InvalidValue("stages that grow in size")
         return super().validate()
 
     def resolve(self) -> ResolvedRollout:

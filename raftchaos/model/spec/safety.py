@@ -26,55 +26,56 @@ fill the disk of the machine or the peer.
 DEFAULT_CUSTOMERS_PERCENT: Final = 5.0
 DEFAULT_MAX_FAILED_REQUESTS: Final = 2_000
 
-DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (by hand `--disarm {SELF_HARM}`) if this is intended"
+DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (or pass `--disarm {SELF_HARM}`) if this is intended"
 
 
 class Safety(SpecModel):
     """Safety limits, which apply regardless of what the steps say."""
 
-    max_nodes: Annotated[NodeCount | None, "How many nodes may have faults at the same time."] = None
+    max_nodes: Annotated[NodeCount | None, "Maximum number of nodes that may have faults at the same time."] = None
     max_percent: Annotated[
         WholePercent | None,
-        "Percentage of the active nodes that may have faults at the same time, 1 to 100, rounded down, at least "
-        "one node.",
+        "Maximum percentage of the active nodes that may have faults at the same time, 1 to 100. The result is "
+        "rounded down, but is at least one node.",
     ] = None
     max_pods: Annotated[
         Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None,
-        "How many pods of Kubernetes may have faults at the same time.",
+        "Maximum number of Kubernetes pods that may have faults at the same time.",
     ] = None
     abort_on_health_below: Annotated[
         Annotated[float, Meta(gt=0, le=100)] | None,
-        "Short for a probe of the steady state: the health of each target is at least this, above 0 and at most "
-        "100, before the first fault and until the last one is reverted. Three readings of 5 s in a row that are "
-        "lower or unknown are a breach.",
+        "Minimum health score of each target, above 0, at most 100. This is shorthand for a steady-state health probe "
+        "that applies from before the first fault until the last fault is reverted. Three consecutive 5 s samples "
+        "that are lower or unknown are a breach.",
     ] = None
     customers_percent: Annotated[
         PositivePercent | None,
-        "For a search (`explore`): the percentage of the requests at its entry that may take part, above 0, at "
-        "most 100; if omitted, 5, with a `load` 100.",
+        "For a search (`explore`): maximum percentage of the requests at the entry proxy that may take part, above 0, "
+        "at most 100; if omitted, 5, or 100 if the experiment has a `load`.",
     ] = None
     failed_requests_at_most: Annotated[
         Annotated[int, Meta(ge=1, le=1_000_000_000)] | None,
-        "For a search: it ends when its faults have made this many requests fail; if omitted, 2000.",
+        "For a search: the number of requests that its faults may cause to fail before the search ends; if omitted, "
+        "2000.",
     ] = None
     deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.MAX_DEADLINE),
-        "A task that takes longer is ended and its faults are reverted; in seconds, at most a week, default 3600. "
-        "For a search that is a normal end, after a day at most.",
+        "Time limit for the task, in seconds, at most a week; default 3600. A task that takes longer is stopped, and "
+        "its faults are reverted. For a search, the limit is at most a day, and reaching it is a normal end.",
     ] = limits.DEFAULT_DEADLINE
     require_approval: Annotated[
         bool,
-        "Whether it waits until someone other than its submitter has approved it (`raftchaos task approve`); "
+        "Whether the task waits until someone other than its submitter approves it (`raftchaos task approve`); "
         "default false.",
     ] = False
     disarm: Annotated[
         list[Literal["selfHarm", "kubeletProbes"]],
         UNIQUE_ITEMS,
-        "Safety nets to switch off: selfHarm (refuses faults that would cut a peer off from its own cluster or "
-        "from loopback, those that name neither a host nor a port, and those that fill the file system of /, of "
-        "the peer's data or of its logs); kubeletProbes (keeps the faults of proxies off the kubelet's probes, so "
-        "that pods stay in their service).",
+        "Safety nets to switch off. selfHarm: rejects faults that would cut a peer off from its own cluster or from "
+        "loopback, network faults that name neither a host nor a port, and faults that fill the file system that "
+        "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from proxy faults, so that "
+        "pods stay in their service.",
     ] = []
 
     def to_limits(self) -> SafetyLimits:

@@ -44,38 +44,39 @@ class ScheduleSpec(SpecModel):
 
     cron: Annotated[
         Annotated[str, Meta(max_length=100)] | None,
-        "A cron line: minute, hour, day of the month, month, day of the week; or a word such as @daily.",
+        "A cron expression (minute, hour, day of the month, month, day of the week), or a shortcut such as @daily.",
     ] = None
     at: Annotated[
         Annotated[str, Meta(max_length=40), Constraint(_is_iso_datetime, "a date and a time, such as 2027-01-31T14:30")]
         | None,
-        "Once, at this date and time, such as 2027-01-31T14:30.",
+        "Runs the experiment once, at this date and time, such as 2027-01-31T14:30.",
     ] = None
     mean_seconds_between: Annotated[
         Annotated[float, Meta(ge=60, le=_MAX_MEAN_INTERVAL_SECONDS)] | None,
-        "At random moments with this mean time between them, in seconds, from a minute to a year.",
+        "Runs the experiment at random times with this mean interval, in seconds, from a minute to a year.",
     ] = None
     window: Annotated[
         Annotated[str, Meta(max_length=40)] | None,
-        "In which hours random moments lie, such as `Mon-Fri 10:00-16:00` or `22:00-6:00`; if omitted, in any.",
+        "The hours to which random times are restricted, such as `Mon-Fri 10:00-16:00` or `22:00-6:00`; if omitted, "
+        "any time.",
     ] = None
     time_zone: Annotated[
         str,
         Meta(max_length=60),
         Constraint(_is_time_zone, "a time zone such as Europe/Berlin"),
-        "Time zone of all this, such as Europe/Berlin; default UTC.",
+        "Time zone for cron, at and window, such as Europe/Berlin; default UTC.",
     ] = "UTC"
     starting_deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.MAX_STEP_DURATION),
-        "If it could not start in time, because the cluster had no majority, it starts at most this much later, in "
-        "seconds, above 0, at most a day; default 300. Of several missed times only the last one counts.",
+        "Maximum delay of a start that was missed because the cluster had no majority, in seconds, above 0, at most a "
+        "day; default 300. If several starts were missed, only the last one is made up.",
     ] = limits.STARTING_DEADLINE
-    suspend: Annotated[bool, "Whether it is suspended; default false."] = False
+    suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
     history_limit: Annotated[
         int,
         Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS),
-        "How many of the last times `raftchaos schedule show` lists, 1 to 50; default 10.",
+        "Number of recent firings that `raftchaos schedule show` lists, 1 to 50; default 10.",
     ] = 10
 
     def validate(self) -> Violation | None:
@@ -83,15 +84,15 @@ class ScheduleSpec(SpecModel):
 
         triggers = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
         if len(triggers) != 1:
-            return FieldConflict("one of cron, at and meanSecondsBetween")
+            return FieldConflict("exactly one of cron, at and meanSecondsBetween")
         if self.window is not None and self.mean_seconds_between is None:
-            return FieldConflict("window with meanSecondsBetween")
+            return FieldConflict("window only together with meanSecondsBetween")
         if self.window is not None and not self.window.strip():
             return InvalidValue("a window such as Mon-Fri 10:00-16:00, or none")
         try:
             next_due_ms(self.to_timing(), _ARBITRARY_TIME_MS, "")
         except ValueError as error:
-            return InvalidValue(f"a schedule that can be read ({error})")
+            return InvalidValue(f"a valid schedule ({error})")
         return super().validate()
 
     def to_timing(self) -> ScheduleTiming:

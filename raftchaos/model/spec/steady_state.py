@@ -26,7 +26,7 @@ class SourceNodeSelection(SpecModel):
     ] = None
     selector: Annotated[
         Annotated[dict[Label, Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
-        "Labels that a node must have, all of them.",
+        "Labels that a node must all have.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -61,20 +61,21 @@ def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
 class Probe(SpecModel):
     """A repeated check of the service. The probe's type determines the fields of `parameters` and `expect`."""
 
-    name: Annotated[StepName, "Name of the probe, unique in the orchestration."]
+    name: Annotated[StepName, "Name of the probe, unique within the experiment."]
     type: Annotated[ProbeName, "Type of the probe, see below."]
     parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
-    expect: Annotated[dict[str, Any], "The expected result, by type of probe."] = {}
+    expect: Annotated[dict[str, Any], "The expected result. Its fields depend on the type of the probe."] = {}
     during: Annotated[
         list[Literal["before", "chaos", "after"]],
         Meta(min_length=1),
         UNIQUE_ITEMS,
-        "When it must hold: before the first fault, while the steps run (chaos), after them; default all three.",
+        "When the probe must pass: before (the first fault), chaos (while the steps run), after (the steps); default "
+        "all three.",
     ] = field(default_factory=lambda: ["before", "chaos", "after"])
     from_: Annotated[
         SourceNodes,
-        "Which nodes run the probe: one (the default; another takes over if it is lost), targets, {names} or "
-        "{selector}.",
+        "The nodes that run the probe: one (the default; another node takes over if that one is lost), targets, "
+        "{names} or {selector}.",
     ] = field(default="one", name="from")
     interval_seconds: Annotated[
         float, Meta(ge=0.1, le=3600), "How often the probe runs, in seconds, 0.1 to 3600; default 1."
@@ -85,15 +86,18 @@ class Probe(SpecModel):
     hiccup_seconds: Annotated[
         int,
         Meta(ge=0, le=600),
-        "How long a burst of failures is tolerated, in seconds, 0 to 600; default 5. With less, a breach is found "
-        "sooner, and more tasks are aborted although their service is healthy.",
+        "Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value detects a breach "
+        "sooner, but aborts more tasks whose service is healthy.",
     ] = DEFAULT_HICCUP_SECONDS
     failure_threshold: Annotated[
         _Threshold,
-        "How many bad or missing results in a row end a step early because the service is broken, 1 to 100; default 3.",
+        "Number of consecutive bad or missing results after which a step ends early because the service is broken, 1 "
+        "to 100; default 3.",
     ] = 3
     success_threshold: Annotated[
-        _Threshold, "Minimum number of good results in a row for the service to count as healthy, 1 to 100; default 1."
+        _Threshold,
+        "Number of consecutive good results that are required for the service to count as healthy, 1 to 100; default "
+        "1.",
     ] = 1
 
     @classmethod

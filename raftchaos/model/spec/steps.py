@@ -30,68 +30,68 @@ class ScenarioFault(SpecModel):
 class UnconditionalStep(SpecModel):
     """A step without a condition, as it appears under `else`."""
 
-    name: Annotated[StepName, "Name of the step, unique in the orchestration."]
+    name: Annotated[StepName, "Name of the step, unique within the experiment."]
     scenario: Annotated[
         Annotated[str, Meta(min_length=1)] | None, "A fault type, a built-in scenario, or the name of a ChaosScenario."
     ] = None
     faults: Annotated[
         Annotated[list[ScenarioFault], Meta(min_length=1, max_length=limits.MAX_SCENARIO_FAULTS)] | None,
-        "Instead of scenario: several faults, active together, each {type, parameters}.",
+        "Alternative to scenario: several faults that are active together, each {type, parameters}.",
     ] = None
     orchestration: Annotated[
         Name | None,
-        "Instead of scenario: the name of another ChaosOrchestration in the same files, all steps of which are "
-        "done here. It may contain only `steps`, and is not run by itself.",
+        "Alternative to scenario: the name of another ChaosOrchestration in the same files, whose steps run in place "
+        "of this step. That document may contain only `steps`, and is not run on its own.",
     ] = None
     duration_seconds: Annotated[
         Duration,
-        "How long the faults last, in seconds, above 0, at most a day; default 60. What is done once, such as a "
-        "kill, is over earlier if its target serves again.",
+        "How long the faults last, in seconds, above 0, at most a day; default 60. A one-shot fault, such as a kill, "
+        "ends earlier if its target is serving again.",
     ] = _DEFAULT_DURATION_SECONDS
-    delay_before_seconds: Annotated[
-        Delay, "How long the step waits before its faults start, in seconds; default 0."
-    ] = 0.0
+    delay_before_seconds: Annotated[Delay, "Delay before the step's faults start, in seconds; default 0."] = 0.0
     continue_on_failure: Annotated[
         bool,
-        "Whether the task continues if this step fails; default false. "
-        "It may then pass though a node was lost, but not if a fault could not be injected.",
+        "Whether the task continues if this step fails; default false. The task can then still pass if a node was "
+        "lost, but not if a fault could not be injected.",
     ] = False
     parameters: Annotated[
         dict[str, Any],
         Meta(max_length=_MAX_PARAMETERS),
-        "Parameters of the faults; they replace those of the scenario.",
+        "Parameters of the faults. They override the scenario's parameters.",
     ] = {}
     retries: Annotated[
         Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)] | None,
-        "How many new attempts follow if a fault fails, or if its node is lost and another one can take over "
-        "(leaderAssigned, peerToPeer), 0 to 10; if omitted, one after a loss, none after a failure. What cannot "
-        "be reverted is never repeated once it may have happened.",
+        "Maximum number of retries, 0 to 10. A step is retried if a fault fails, or if its node is lost and another "
+        "node can take over (leaderAssigned, peerToPeer). If omitted, the step is retried once after a lost node, and "
+        "not after a failure. A one-shot fault is never retried if it may already have happened.",
     ] = None
     backoff_seconds: Annotated[
         Delay | None,
-        "How long the first new attempt after a failure waits, in seconds; each further one waits twice as long. "
-        "If omitted, 1.",
+        "Delay before the first retry after a failure, in seconds; if omitted, 1. The delay doubles with each further "
+        "retry.",
     ] = None
-    target_pods: Annotated[TargetPods | None, "Which Kubernetes pods; if omitted, those of the document."] = None
+    target_pods: Annotated[
+        TargetPods | None, "The Kubernetes pods to target; if omitted, the experiment's targets."
+    ] = None
     target_services: Annotated[
         list[TargetService],
         Meta(max_length=limits.MAX_STEP_SERVICES),
-        "Kubernetes services whose pods are the targets; if omitted, those of the document.",
+        "Kubernetes services whose pods are targeted; if omitted, the experiment's targets.",
     ] = []
     search: Annotated[
         StrengthSearch | None,
-        "Finds the strongest fault that the service survives: {parameter, from, to}. Needs steadyState and the "
-        "mode parallel.",
+        "Finds the strongest fault that the service survives: {parameter, from, to}. Requires steadyState and "
+        "coordinationMode: parallel.",
     ] = None
     ramp: Annotated[Ramp | None, "Repeats the step with growing strength: {parameter, from, to, steps}."] = None
 
     def validate(self) -> Violation | None:
         if sum(source is not None for source in (self.scenario, self.faults, self.orchestration)) != 1:
-            return FieldConflict("one of scenario, faults and orchestration")
+            return FieldConflict("exactly one of scenario, faults and orchestration")
         if self.search is not None and self.ramp is not None:
             return ExclusiveFields(("search", "ramp"))
         if self.backoff_seconds is not None and not self.retries:
-            return FieldConflict("retries with backoffSeconds")
+            return FieldConflict("backoffSeconds only together with retries")
         return validate_pod_targets(self.target_pods, self.target_services)
 
     @property
@@ -113,27 +113,30 @@ class Step(UnconditionalStep):
     when: Annotated[
         Annotated[str, Meta(max_length=limits.MAX_EXPRESSION_LENGTH)] | None,
         Shorthand(_bool_to_expression),
-        "An expression that is true or false; the step takes place only if it is true.",
+        "A boolean expression. The step runs only if the expression is true.",
     ] = None
     wait_seconds: Annotated[
         Delay,
-        "How long the step waits for `when` to become true, in seconds, such as for a new leader or a rollout that "
-        "has begun; default 0.",
+        "Maximum time to wait for `when` to become true, in seconds; default 0. Use this to wait for an event, such "
+        "as the election of a new leader or the start of a rollout.",
     ] = 0.0
     else_: Annotated[
         UnconditionalStep | None,
         SchemaOverride({"type": "object"}),
-        "The step that takes place instead if `when` is false.",
+        "The step that runs instead if `when` is false.",
     ] = field(default=None, name="else")
 
     def validate(self) -> Violation | None:
         if (self.else_ is not None or self.wait_seconds) and self.when is None:
-            return FieldConflict("when with else and waitSeconds")
+            return FieldConflict("else and waitSeconds only together with `when`")
         return super().validate()
 
 
 def iter_spec_entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:
-    """Yield the path and content of each mapping in a list field of a raw spec. An `else` follows its step."""
+    """Yield the path and content of each mapping in a list field of a raw spec.
+
+    If a step has an `else` step, that is yielded right after it.
+    """
     elements = spec.get(field)
     for index, entry in enumerate(elements if isinstance(elements, list) else []):
         if isinstance(entry, Mapping):

@@ -24,14 +24,15 @@ class TargetNodes(SpecModel):
     ] = None
     selector: Annotated[
         Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS)] | None,
-        "Labels that a node must have, all of them.",
+        "Labels that a node must all have.",
     ] = None
-    count: Annotated[NodeCount | None, "This many of these nodes; in the mode peerToPeer, how many take each step."] = (
-        None
-    )
-    percent: Annotated[WholePercent | None, "Percentage of these nodes, 1 to 100, rounded up, at least one node."] = (
-        None
-    )
+    count: Annotated[
+        NodeCount | None,
+        "Number of matching nodes to target. In peerToPeer mode, the number of nodes that run each step.",
+    ] = None
+    percent: Annotated[
+        WholePercent | None, "Percentage of the matching nodes to target, 1 to 100, rounded up to at least one node."
+    ] = None
     on_no_targets: Annotated[
         Literal["fail", "skip"], "What to do if no node matches: fail the task (the default), or skip it."
     ] = "fail"
@@ -53,12 +54,15 @@ POD_TARGET_FIELDS: Final = ("targetPods", "targetServices")
 
 _Namespace = Annotated[
     Name,
-    Constraint(lambda name: name != FORBIDDEN_NAMESPACE, f"another namespace: {FORBIDDEN_NAMESPACE} is never touched"),
+    Constraint(
+        lambda name: name != FORBIDDEN_NAMESPACE,
+        f"another namespace: raftchaos never injects faults into {FORBIDDEN_NAMESPACE}",
+    ),
 ]
 
 
 def _reject_deployment_selector(selector: Any) -> Any:
-    # This is the syntax of a Deployment's selector.
+    # A Deployment nests its labels under these keys, and users may copy that syntax.
     if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:
         raise ValueError("the labels themselves, such as {app: web}")
     return selector
@@ -72,27 +76,33 @@ class PodSelection(SpecModel):
 
     selector: Annotated[
         _Selector,
-        "Labels that a pod must have, all of them; if omitted, all pods of `namespace`.",
+        "Labels that a pod must all have; if omitted, all pods in `namespace`.",
     ] = {}
-    namespace: Annotated[_Namespace | None, "Their namespace; if omitted, that of the document, or `default`."] = None
+    namespace: Annotated[
+        _Namespace | None, "Namespace of the pods; if omitted, the document's namespace, or `default`."
+    ] = None
     node_selector: Annotated[
         dict[Label, Label],
         Meta(max_length=limits.MAX_LABELS),
-        "Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone or "
-        "kubernetes.io/hostname; if omitted, on any node.",
+        "Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone or "
+        "kubernetes.io/hostname; if omitted, any node.",
     ] = {}
     count: Annotated[
-        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None, "How many of these pods; if omitted, one."
+        Annotated[int, Meta(ge=1, le=limits.MAX_STEP_PODS)] | None,
+        "Number of matching pods to target; if omitted, one.",
     ] = None
-    percent: Annotated[WholePercent | None, "Percentage of these pods, 1 to 100, rounded up, at least one pod."] = None
+    percent: Annotated[
+        WholePercent | None, "Percentage of the matching pods to target, 1 to 100, rounded up to at least one pod."
+    ] = None
     container: Annotated[
-        Name | None, "The container in which process faults and resource loads are injected; if omitted, the first."
+        Name | None,
+        "The container into which process and resource faults are injected; if omitted, the pod's first container.",
     ] = None
 
     port: Annotated[
         Annotated[int, Meta(ge=1, le=65_535)] | None,
-        "The TCP port that proxy faults affect, such as latency or http_error; if omitted, those that the service "
-        "or the containers name.",
+        "The TCP port that is affected by proxy faults such as latency or http_error; if omitted, all ports declared "
+        "by the service or the containers.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -121,8 +131,8 @@ class TargetPods(PodSelection):
 
     names: Annotated[
         Annotated[list[PodName], UNIQUE_ITEMS, Meta(min_length=1, max_length=limits.MAX_STEP_PODS)] | None,
-        "Instead of `selector`: names of pods, such as database-0 of a StatefulSet; all of them, unless `count` or "
-        "`percent` says fewer.",
+        "Alternative to `selector`: names of pods, such as database-0 of a StatefulSet. All named pods are targeted, "
+        "unless `count` or `percent` selects fewer.",
     ] = None
 
     def validate(self) -> Violation | None:

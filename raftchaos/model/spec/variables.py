@@ -27,7 +27,7 @@ from raftchaos.model.schema.violations import (
 
 FROM_ENVIRONMENT_KEY: Final = "fromEnvironment"
 """The key of a variable that is read from the user's environment, as in `{fromEnvironment: REGION, default: eu-1}`."""
-VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a keyword of expressions"
+VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a reserved word"
 
 MAX_EXPRESSION_CHARS_SHOWN: Final = 60
 _RESERVED_WORDS: Final = "and|or|not|in|is|if|else|[Tt]rue|[Ff]alse|[Nn]one|self|steps|probes"
@@ -62,7 +62,7 @@ def validate_has_value(value: Any) -> Violation | None:
         return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
     # `apply_overrides` would have replaced this by the environment's value or the default.
     if "default" in value:
-        return InvalidValue("a plain value: only `raftchaos run` reads an environment")
+        return InvalidValue("a plain value: only `raftchaos run` reads environment variables")
     return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
 
 
@@ -83,8 +83,8 @@ def apply_overrides(data: Any, overrides: VariableOverrides) -> Any:
 def _coerce_override(override: Any, file_value: Any) -> Any:
     """Convert an override that was typed as a string, guided by the variable's value in the file.
 
-    Unless the file has a string, the override is parsed as JSON if possible. A number that would not keep its spelling,
-    such as `1.30`, is converted only if the file has a number.
+    Unless the file has a string, the override is parsed as JSON if possible. If parsing would change how a number is
+    written, as from `1.30` to `1.3`, the override is converted only if the file has a number.
     """
     file_value = file_value.get("default") if _is_environment_reference(file_value) else file_value
     if not isinstance(override, str) or isinstance(file_value, str):
@@ -93,8 +93,8 @@ def _coerce_override(override: Any, file_value: Any) -> Any:
         parsed = json.loads(override)
     except ValueError:
         return override
-    loses_spelling = isinstance(parsed, int | float) and json.dumps(parsed) != override
-    return override if loses_spelling and not isinstance(file_value, int | float) else parsed
+    changes_notation = isinstance(parsed, int | float) and json.dumps(parsed) != override
+    return override if changes_notation and not isinstance(file_value, int | float) else parsed
 
 
 def _resolve_from_environment(value: Any, environment: Mapping[str, str]) -> Any:
@@ -167,7 +167,8 @@ class _Renderer(Struct):
             try:
                 if not closed:
                     raise ExpressionError(
-                        "{{ without }}", InvalidExpression("{{ name }}; a text with {{ in it can be a variable")
+                        "{{ without }}",
+                        InvalidExpression("{{ name }}; to write a literal {{, put the text in a variable"),
                     )
                 value = self._evaluate(expression.strip())
             except ExpressionError as error:

@@ -73,43 +73,45 @@ class WriteAuditSpec(SpecModel):
 
     read: Annotated[
         LoadUrl | None,
-        "Where the records are read; if omitted, where they are written. Required for HTTP: with `{record}`, the "
-        "URL is requested for each record, and 404 or 410 means that it is missing; without it, one response "
-        "lists all records. A response must contain the names of its records.",
+        "URL from which the records are read back; if omitted, the URL to which they are written. Required for HTTP. "
+        "If the URL contains `{record}`, it is requested once for each record, and 404 or 410 means that the record "
+        "is missing. Otherwise, a single response must list all records. A response must contain the names of its "
+        "records.",
     ] = None
     ordered: Annotated[
         bool,
-        "For HTTP: the single response lists the records in the order of their writes, so the order can be "
-        "checked; default false. For other stores the order is always checked.",
+        "For HTTP: whether the single response lists the records in the order of their writes, so that the order can "
+        "be checked; default false. For other stores, the order is always checked.",
     ] = False
     allow: Annotated[
         Annotated[list[Defect], UNIQUE_ITEMS, ONE_OR_MORE] | None,
-        "What does not fail the experiment, and is only counted: lost, doubled, outOfOrder; if omitted, none.",
+        "Defects that are counted but do not fail the experiment: lost, doubled, outOfOrder; if omitted, none.",
     ] = None
     retries: Annotated[
         int,
         Meta(ge=0, le=5),
-        "How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries share timeoutSeconds "
-        "equally.",
+        "Maximum number of times that a failed write is retried, as a real client would, 0 to 5; default 0. "
+        "timeoutSeconds is divided equally among all attempts.",
     ] = 0
     settle_seconds: Annotated[
         float,
         Meta(ge=0, le=limits.MAX_STEP_DURATION),
-        "How long after the last fault the records are read, in seconds; default 15. A demoted Redis confirms writes "
-        "for 11 s, and loses them only then. With `read`, records that are missing get as long again to show.",
+        "Delay between the last fault and reading the records back, in seconds; default 15. A demoted Redis master "
+        "keeps confirming writes for 11 s before it discards them. If `read` is set, missing records get the same "
+        "time again to appear.",
     ] = 15.0
 
     def validate_for(self, url: str, request: str) -> Violation | None:
         """Check that the audit suits a load with this URL. `request` joins the load's URL, body and header values."""
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
-            return FieldConflict(f"ledger.read in the protocol of url, {protocol}")
+            return FieldConflict(f"ledger.read with the same protocol as url ({protocol})")
         if protocol == "http" and RECORD_PLACEHOLDER not in request:
             return FieldConflict(
                 f"{RECORD_PLACEHOLDER} in url, headers or body: it stands for the name of the record that is written"
             )
         if protocol == "http" and self.read is None:
-            return MissingField("ledger.read: the URL at which the service shows the records")
+            return MissingField("ledger.read: the URL from which the records can be read back")
         if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):
             return FieldConflict(
                 f"ledger.ordered only if ledger.read has no {RECORD_PLACEHOLDER}: separate responses have no order"

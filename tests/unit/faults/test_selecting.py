@@ -244,9 +244,9 @@ def bad(name: str, /, **parameters: object) -> str:
 
 
 def test_bad_parameters_are_told() -> None:
-    assert "which processes are meant" in bad("process_kill")
-    assert "which processes are meant" in bad("process_pause")
-    assert "process_pause stops and continues" in bad("process_kill", name="x", signal="STOP")
+    assert "to select the processes" in bad("process_kill")
+    assert "to select the processes" in bad("process_pause")
+    assert "to suspend and resume it, use the fault process_pause" in bad("process_kill", name="x", signal="STOP")
     assert "name of a signal" in bad("process_kill", name="x", signal="SIGNOTHING")
     assert "absolute path" in bad("process_kill", pidFile="run/x.pid")
     assert "absolute path" in bad("disk_fill", path="/var/../etc")
@@ -258,10 +258,10 @@ def test_bad_parameters_are_told() -> None:
     assert "at least 1048576" in bad("memory_pressure", bytes=512)
     assert "at least 16777216" in bad("disk_fill", path="/x", leaveFreeBytes=0)
     assert "at least one of readBytesPerSecond" in bad("disk_throttle", name="x", path="/x")
-    assert "either count, or" in bad("file_descriptors")
-    assert "either count, or" in bad("file_descriptors", count=1, name="x")
+    assert "either count or a process selector" in bad("file_descriptors")
+    assert "either count or a process selector" in bad("file_descriptors", count=1, name="x")
     assert "either unit" in bad("process_restart")
-    assert "a unit alone" in bad("process_restart", unit="a.service", name="x")
+    assert "unit without a process selector" in bad("process_restart", unit="a.service", name="x")
     assert "the command together with" in bad("process_restart", command=["x"])
     assert "plug-in folder" in bad("process_restart", command=["../x"], name="x")
     assert "at least one entry" in bad("process_restart", command=[], name="x")

@@ -36,7 +36,7 @@ def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
 @pytest.mark.parametrize(
     ("fault", "parameters", "path", "expected"),
     [
-        ("partition", {"hosts": "10.0.0.5/24"}, "hosts", "10.0.0.0/24 for the whole of it, or 10.0.0.5"),
+        ("partition", {"hosts": "10.0.0.5/24"}, "hosts", "10.0.0.0/24 for the whole network, or 10.0.0.5"),
         ("partition", {"hosts": ["a.test", "2001:db8::5/64"]}, "hosts[1]", "2001:db8::/64 for the whole"),
         ("partition", {"hosts": "10.0.0"}, "hosts", "an IP address, a network such as"),
         ("partition", {"hosts": "a b"}, "hosts", "a host name"),
@@ -47,7 +47,7 @@ def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
         ("partition", {"ports": [80, "90-80"]}, "ports[1]", "a range such as 8000-8010"),
         ("partition", {"localPorts": "http"}, "localPorts", "a port from 1"),
         ("partition", {"ports": True}, "ports", "a port from 1"),
-        ("partition", {"protocol": "icmp", "ports": 80}, "", "no ports together with the protocol icmp"),
+        ("partition", {"protocol": "icmp", "ports": 80}, "", "no ports when protocol is icmp"),
         ("partition", {"interface": 'eth0"; drop'}, "interface", "the name of a network interface"),
         ("partition", {"interface": "a" * 16}, "interface", "at most 15"),
         ("partition", {"namespace": {"name": "../etc"}}, "namespace.name", "the name of a network namespace"),
@@ -60,7 +60,7 @@ def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
         ("packet_reject", {"answer": "tcpReset", "protocol": "udp"}, "", "an ICMP message"),
         ("network_bandwidth", {"kilobytesPerSecond": -1}, "kilobytesPerSecond", "1"),
         ("network_delay", {"delayMs": -5}, "delayMs", "0"),
-        ("network_delay", {"delayMs": 0}, "", "or nothing would happen"),
+        ("network_delay", {"delayMs": 0}, "", "otherwise nothing would happen"),
         ("network_delay", {"delayMs": 0, "corruptPercent": 1, "reorderPercent": 5}, "", "delayMs above 0"),
         ("clock_offset", {"command": ["../sh"]}, "command", "a file name of the peer's plug-in folder"),
         ("clock_offset", {"command": ["x"], "offsetSeconds": 0}, "offsetSeconds", "other than 0"),

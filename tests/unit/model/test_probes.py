@@ -137,16 +137,16 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**PROMETHEUS}, "expect: an empty mapping, above, below or equals"),
     ({"type": "alert", "parameters": {"url": "http://shop/stop?", "names": ["a"]}}, "a url without ? and #"),
     ({"type": "alert", "parameters": {"url": "http://shop/stop#", "names": ["a"]}}, "a url without ? and #"),
-    ({**PROMETHEUS, "expect": {"above": 5, "below": 3}}, "no value is both"),
-    ({**PROMETHEUS, "expect": {"above": 5, "equals": 3}}, "equals alone"),
-    ({"type": "traffic"}, "expect: an empty mapping, at least one expectation, as errorShareBelow: 0.01"),
+    ({**PROMETHEUS, "expect": {"above": 5, "below": 3}}, "no value can satisfy both"),
+    ({**PROMETHEUS, "expect": {"above": 5, "equals": 3}}, "either equals or a range"),
+    ({"type": "traffic"}, "expect: an empty mapping, at least one expectation, such as errorShareBelow: 0.01"),
     ({**TRAFFIC, "parameters": {"proxy": "web", "load": "a"}}, "parameters: load, proxy, only one of proxy, endpoint"),
     ({"type": "alert", "parameters": URL}, "parameters: url, names or labels"),
     ({"type": "tcp", "parameters": {"address": "redis"}}, "HOST:PORT, such as redis.example:6379"),
     ({"type": "command", "parameters": {"command": ["/bin/sh"]}}, "a file name of the peer's plug-in folder first"),
     ({"type": "process"}, "parameters: an empty mapping, name or commandLine"),
-    ({"type": "process", "parameters": {"name": "a"}, "expect": {"atLeast": 0}}, "or it always holds"),
-    ({"type": "process", "parameters": {"name": "a"}, "expect": {"atMost": 0}}, "an atLeast of no more than 0"),
+    ({"type": "process", "parameters": {"name": "a"}, "expect": {"atLeast": 0}}, "the probe could never fail"),
+    ({"type": "process", "parameters": {"name": "a"}, "expect": {"atMost": 0}}, "to be no more than atMost (0)"),
     ({**FILE, "expect": {"exists": False, "contains": "a"}}, "exists: false alone"),
     ({"type": "file", "parameters": {"path": "../a"}}, "an absolute path without .."),
 ]  # fmt: skip
@@ -175,8 +175,8 @@ def test_a_header_may_name_a_secret_of_the_peer() -> None:
 @pytest.mark.parametrize(
     ("more", "told"),
     [
-        ({"url": "http://127.0.0.1/"}, "https and verify: true for a secret"),
-        ({"url": "https://shop/", "verify": False}, "https and verify: true for a secret"),
+        ({"url": "http://127.0.0.1/"}, "https and verify: true when sending a secret"),
+        ({"url": "https://shop/", "verify": False}, "https and verify: true when sending a secret"),
         ({"url": "https://shop/", "headers": {**KEPT, "hOst": "other"}}, "no Host header together with a secret"),
     ],
 )

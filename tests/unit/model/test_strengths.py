@@ -64,7 +64,7 @@ def test_less_may_be_stronger() -> None:
         ("search: {parameter: latencyMs, from: 50, to: 50}", {}, "from and to that differ"),
         ("search: {parameter: latencyMs, from: 0, to: 50}", {}, "above 0"),
         ("search: {parameter: latencyMss, from: 5, to: 50}", {}, "latencyMs"),
-        ("search: {parameter: latencyMs, from: 5, to: 50}, parameters: {latencyMs: 7}", {}, "no value of its own"),
+        ("search: {parameter: latencyMs, from: 5, to: 50}, parameters: {latencyMs: 7}", {}, "no fixed value for it"),
         ("search: {parameter: latencyMs, from: 5, to: 50}", {"mode": "sequential"}, "parallel"),
         ("search: {parameter: latencyMs, from: 5, to: 50}", {"probe": ""}, "at least one probe"),
         ("search: {parameter: latencyMs, from: 5, to: 9999999}", {}, "600000"),

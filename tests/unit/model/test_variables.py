@@ -104,7 +104,7 @@ def test_what_is_typed_becomes_what_the_file_has_there(before: str, typed: str, 
         ("{fromEnvironment: NOWHERE}", "in the environment of `raftchaos run`"),
         ("{fromEnvironment: HOME, defualt: x}", "{fromEnvironment: NAME, default: VALUE}"),
         ("{fromEnvironment: 5}", "{fromEnvironment: NAME, default: VALUE}"),
-        (".nan", "numbers of 64 bits"),
+        (".nan", "numbers that fit in 64 bits"),
         ("x" * limits.MAX_VARIABLES_SIZE, "16,384 bytes"),
     ],
 )
@@ -134,7 +134,7 @@ def test_problems_name_what_comes_from_the_environment_and_do_not_show_it() -> N
 @pytest.mark.parametrize("name", ["a-b", "1a", "steps", "not", "a" * 64])
 def test_a_name_that_no_expression_could_say(name: str) -> None:
     (problem,) = problems_of(MINIMAL_DOCUMENT + f"  variables: {{{name}: 1}}\n")
-    assert "not a keyword of expressions" in problem["expected"]
+    assert "not a reserved word" in problem["expected"]
 
 
 def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,7 +145,7 @@ def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch
         parse_submission({**document.source_data, "spec": spec}, "request")
     assert "secret" not in str(caught.value)
     spec["variables"] = {"a": {"fromEnvironment": "TOKEN", "default": "x"}}
-    with pytest.raises(InvalidDocument, match="only `raftchaos run` reads an environment"):
+    with pytest.raises(InvalidDocument, match="only `raftchaos run` reads environment variables"):
         parse_submission({**document.source_data, "spec": spec}, "request")
 
 
@@ -292,7 +292,7 @@ def test_a_condition_that_nobody_could_decide(condition: str, found: str, sugges
 
 def test_else_needs_when() -> None:
     (problem,) = problems_of(CONDITION)
-    assert problem["expected"] == "when with else and waitSeconds"
+    assert problem["expected"] == "else and waitSeconds only together with `when`"
 
 
 def test_a_probe_without_its_address_is_one_problem() -> None:

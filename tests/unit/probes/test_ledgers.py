@@ -264,7 +264,7 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
         ('url: "redis://cache/orders", ledger: {}', "a URL, such as"),
         ('url: "http://shop/orders", ledger: {read: "http://shop/orders"}', "{record} in url, headers or body"),
         ('url: "http://shop/{record}", ledger: {}', "ledger.read: the URL"),
-        ('url: "redis://cache", ledger: {read: "postgresql://db/shop"}', "ledger.read in the protocol of url"),
+        ('url: "redis://cache", ledger: {read: "postgresql://db/shop"}', "ledger.read with the same protocol as url"),
         ('address: "cache:6379", ledger: {}', "url together with ledger"),
     ],
 )

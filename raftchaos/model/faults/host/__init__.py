@@ -1,4 +1,7 @@
-"""The parameters of the faults that act on hosts and pods. Each module declares the fault of its name as `FAULT`."""
+"""The parameters of the faults that act on hosts and pods.
+
+Each module is named after one fault type, and defines that type's catalog entry as `FAULT`.
+"""
 
 from __future__ import annotations
 

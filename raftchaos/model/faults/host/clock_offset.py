@@ -18,14 +18,14 @@ class ClockOffsetParameters(FaultParameters):
 
     command: Annotated[
         Command,
-        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
-        "shell and is stopped when the fault ends.",
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
+        "without a shell and is stopped when the fault ends.",
     ]
     offset_seconds: Annotated[
         float,
         Meta(ge=-_MAX_OFFSET_SECONDS, le=_MAX_OFFSET_SECONDS),
-        Constraint(bool, "an offset other than 0, or nothing would be wrong"),
-        "How far its clock is ahead, in seconds, negative for behind; default 3600.",
+        Constraint(bool, "an offset other than 0, which would have no effect"),
+        "Offset of the command's clock, in seconds: positive for ahead, negative for behind; default 3600.",
     ] = 3600.0
 
 

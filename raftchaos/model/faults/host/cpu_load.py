@@ -23,19 +23,19 @@ class CpuLoadParameters(FaultParameters):
 
     workers: Annotated[
         Annotated[int, Meta(ge=1, le=_MAX_WORKERS)] | None,
-        "Number of busy processes, each using at most one CPU; if omitted, one for each CPU of the peer.",
+        "Number of worker processes, each using at most one CPU; if omitted, one for each CPU available to the peer.",
     ] = None
-    percent: Annotated[PositivePercent, "Share of the time that each is busy, above 0, at most 100; default 100."] = (
-        100.0
-    )
+    percent: Annotated[
+        PositivePercent, "Percentage of the time that each worker is busy, above 0, at most 100; default 100."
+    ] = 100.0
 
 
 FAULT = FaultType(
     type="cpu_load",
     kind="continuous",
     parameters=CpuLoadParameters,
-    summary="CPUs are kept busy, as by a noisy neighbour",
+    summary="CPUs are kept busy, simulating a noisy neighbor",
     symptom="overloaded",
     revert_seconds=1.5,
-    activity_phrase="while it was to be loaded",
+    activity_phrase="during the CPU load",
 )

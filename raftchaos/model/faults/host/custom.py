@@ -23,11 +23,13 @@ class CustomParameters(FaultParameters):
     No text from the experiment is ever executed. The experiment only names the plug-in and passes values to it.
     """
 
-    plugin: Annotated[Name, "Name of a folder in the peer's --plugins folder, with `inject` and `revert`."]
+    plugin: Annotated[
+        Name, "Name of a subfolder of the peer's --plugins folder that contains the executables `inject` and `revert`."
+    ]
     arguments: Annotated[
         dict[Annotated[str, Meta(min_length=1, max_length=limits.MAX_NAME_LENGTH)], Annotated[Argument, SECRET]],
         Meta(max_length=_MAX_ARGUMENTS),
-        "Values that both executables get as JSON in RAFTCHAOS_ARGUMENTS: strings, numbers or booleans.",
+        "Named values (strings, numbers or booleans) that both executables receive as JSON in RAFTCHAOS_ARGUMENTS.",
     ] = {}
 
 

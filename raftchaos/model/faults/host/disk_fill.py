@@ -22,13 +22,15 @@ class DiskFillParameters(FaultParameters):
     supports_pods = True
 
     path: Annotated[
-        AbsolutePath, "A folder on the file system to fill; the file is written there. In a pod, the path of a volume."
+        AbsolutePath,
+        "A folder on the file system to fill, in which the filler file is created. In a pod, the path of a volume.",
     ]
     bytes: Annotated[
-        ConsumedBytes | None, "Bytes to fill at most, at least 1 MiB; 1 GiB unless this or percent is given."
+        ConsumedBytes | None,
+        "Maximum number of bytes to fill, at least 1 MiB; if both bytes and percent are omitted, 1 GiB.",
     ] = None
     percent: Annotated[
-        PositivePercent | None, "Fills the file system until `df` shows this part of it as used, in percent."
+        PositivePercent | None, "Target usage in percent: the file system is filled until `df` reports this value."
     ] = None
     leave_free_bytes: Annotated[
         int,
@@ -46,9 +48,9 @@ FAULT = FaultType(
     type="disk_fill",
     kind="continuous",
     parameters=DiskFillParameters,
-    summary="a file system is filled, down to a floor; that of / or of the peer only if selfHarm is disarmed",
+    summary="a file system is almost filled; the root file system and the peer's own require disarming selfHarm",
     symptom="overloaded",
     revert_seconds=1.5,
-    activity_phrase="while it was to be filled",
+    activity_phrase="while filling the disk",
     example={"path": "/var/lib/checkout"},
 )

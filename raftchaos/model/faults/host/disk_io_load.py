@@ -18,7 +18,8 @@ class DiskIoLoadParameters(FaultParameters):
     supports_pods = True
 
     path: Annotated[
-        AbsolutePath, "A folder on the disk to load; the files are written there. In a pod, the path of a volume."
+        AbsolutePath,
+        "A folder on the disk to keep busy, in which the temporary files are created. In a pod, the path of a volume.",
     ]
     workers: Annotated[
         int,
@@ -34,6 +35,6 @@ FAULT = FaultType(
     summary="a disk is kept busy with writes, syncs and reads",
     symptom="overloaded",
     revert_seconds=1.5,
-    activity_phrase="while it was to be loaded",
+    activity_phrase="during the disk load",
     example={"path": "/var/lib/checkout"},
 )

@@ -29,7 +29,7 @@ class DiskThrottleParameters(RequiredProcessSelection):
 
     supports_pods = False
 
-    path: Annotated[AbsolutePath, "A file or folder on the disk."]
+    path: Annotated[AbsolutePath, "Any file or folder on the disk to throttle."]
     read_bytes_per_second: Annotated[Bytes | None, "Maximum bytes read per second."] = None
     write_bytes_per_second: Annotated[Bytes | None, "Maximum bytes written per second."] = None
     read_operations_per_second: Annotated[Operations | None, "Maximum reads per second."] = None
@@ -51,10 +51,10 @@ FAULT = FaultType(
     type="disk_throttle",
     kind="continuous",
     parameters=DiskThrottleParameters,
-    summary="processes read and write a disk more slowly, by io.max of their control group",
+    summary="the disk I/O of processes is slowed, using io.max of their control group",
     symptom="slow",
     needs=("ioController",),
     revert_seconds=0.5,
-    activity_phrase="while it was to be throttled",
+    activity_phrase="while throttling disk I/O",
     example={"name": "checkout*", "path": "/var/lib/checkout", "writeBytesPerSecond": 1_048_576},
 )

@@ -16,15 +16,15 @@ class DnsFailureParameters(NamespaceParameters):
 
     mode: Annotated[
         Literal["timeout", "refused"],
-        "How lookups fail: timeout (responses are dropped, the default) or refused (the port of the server is "
-        "closed: an error at once).",
+        "How lookups fail. timeout (the default): responses are dropped; refused: the server's port appears closed, "
+        "so lookups fail immediately.",
     ] = "timeout"
     servers: Annotated[
         Hosts | None,
-        "Name servers: an IP address, a network, or a list; if omitted, all of them, those on loopback too.",
+        "Name servers: an IP address, a network, or a list; if omitted, all name servers, including those on loopback.",
     ] = None
     percent: Annotated[
-        PositivePercent, "Share of the packets that are affected, above 0, at most 100; default 100."
+        PositivePercent, "Percentage of the packets that are affected, above 0, at most 100; default 100."
     ] = 100.0
 
     @property
@@ -41,7 +41,7 @@ FAULT = FaultType(
     type="dns_failure",
     kind="continuous",
     parameters=DnsFailureParameters,
-    summary="DNS lookups fail: name servers do not answer, or refuse",
+    summary="DNS lookups time out or are refused",
     symptom="down",
     needs=("netAdmin", "nftables"),
     revert_seconds=1.0,

@@ -14,22 +14,25 @@ _MAX_DESCRIPTORS: Final = 1_000_000
 
 
 class FileDescriptorsParameters(ProcessSelection):
-    """Leaves the selected processes few or no free file descriptors, or holds many open in a separate process."""
+    """Leaves the selected processes with few or no free file descriptors.
+
+    With `count`, a separate process holds that many of the host's descriptors open instead.
+    """
 
     leave: Annotated[
         int,
         Meta(ge=0, le=_MAX_DESCRIPTORS),
-        "How many more files each selected process may open (its soft limit); default 0.",
+        "Number of additional files that each selected process may open, enforced through its soft limit; default 0.",
     ] = 0
     count: Annotated[
         Annotated[int, Meta(ge=1, le=_MAX_DESCRIPTORS)] | None,
-        "Instead of processes: how many of the host's file descriptors to hold.",
+        "Number of the host's file descriptors to hold open. Use this instead of selecting processes.",
     ] = None
     pulse: PulseParameter = None
 
     def validate(self) -> Violation | None:
         if (self.count is not None) is self.has_selector:
-            return FieldConflict("either count, or pidFile, name, commandLine, port or container")
+            return FieldConflict("either count or a process selector (pidFile, name, commandLine, port or container)")
         return super().validate()
 
 
@@ -40,6 +43,6 @@ FAULT = FaultType(
     summary="processes cannot open more files or connections, or the host runs low on file descriptors",
     symptom="overloaded",
     revert_seconds=1.5,
-    activity_phrase="while its files were to be limited",
+    activity_phrase="while limiting file descriptors",
     example={"name": "checkout*"},
 )

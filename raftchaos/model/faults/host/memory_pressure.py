@@ -19,11 +19,12 @@ class MemoryPressureParameters(FaultParameters):
 
     supports_pods = True
 
-    bytes: Annotated[ConsumedBytes | None, "How many bytes are held, at least 1 MiB."] = None
+    bytes: Annotated[ConsumedBytes | None, "Amount of memory to hold, in bytes, at least 1 MiB."] = None
     percent: Annotated[
         PositivePercent | None,
-        "How much is held in percent of the machine's memory, or of the nearest limit of a control group that the "
-        "peer is in, above 0, at most 100; less where others use the rest.",
+        "Amount of memory to hold, in percent, above 0, at most 100. It refers to the machine's memory or, if the "
+        "peer is in a control group with a memory limit, to the nearest such limit. Less is held if other processes "
+        "leave too little.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -36,9 +37,9 @@ FAULT = FaultType(
     type="memory_pressure",
     kind="continuous",
     parameters=MemoryPressureParameters,
-    summary="memory is used up, down to a floor that keeps the host alive",
+    summary="memory is used up, except for a reserve that keeps the host alive",
     symptom="overloaded",
     revert_seconds=1.5,
-    activity_phrase="while it was to be held",
+    activity_phrase="during the memory pressure",
     example={"percent": 50},
 )

@@ -18,7 +18,7 @@ class NetworkBandwidthParameters(NetworkParameters):
     kilobytes_per_second: Annotated[
         float,
         Meta(ge=1, le=_MAX_KILOBYTES_PER_SECOND),
-        "The rate of each interface and direction, all headers counted, in kilobytes (1000 bytes) per second, 1 "
+        "Rate limit for each interface and direction, including all headers, in kilobytes (1000 bytes) per second, 1 "
         "to 10000000; default 64.",
     ] = 64.0
     direction: Annotated[
@@ -30,7 +30,7 @@ FAULT = FaultType(
     type="network_bandwidth",
     kind="continuous",
     parameters=NetworkBandwidthParameters,
-    summary="traffic to and from hosts is limited to a rate",
+    summary="traffic to and from hosts is rate-limited",
     symptom="slow",
     needs=("netAdmin", "nftables", "trafficControl"),
     revert_seconds=1.4,

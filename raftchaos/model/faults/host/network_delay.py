@@ -16,22 +16,24 @@ class NetworkDelayParameters(NetworkParameters):
     delay_ms: Annotated[Milliseconds, "Delay of the packets, in milliseconds, 0 to 600000; default 100."] = 100.0
     jitter_ms: Annotated[
         Milliseconds,
-        "Each delay is drawn uniformly from delayMs - jitterMs to delayMs + jitterMs, so that packets may "
-        "overtake each other; in milliseconds, 0 to 600000; default 0.",
+        "Random variation of the delay, in milliseconds, 0 to 600000; default 0. Each delay is drawn uniformly from "
+        "delayMs - jitterMs to delayMs + jitterMs, so packets may overtake each other.",
     ] = 0.0
     duplicate_percent: Annotated[
         Percent,
-        "Share of the packets that are duplicated; default 0. With a network_bandwidth fault on the same "
-        "interface, packets that match both faults are only slowed.",
+        "Percentage of the packets that are duplicated; default 0. If a network_bandwidth fault is active on the same "
+        "interface, packets that match both faults are slowed but not duplicated.",
     ] = 0.0
     reorder_percent: Annotated[
-        Percent, "Share of the packets that are sent without the delay, ahead of earlier ones; default 0."
+        Percent, "Percentage of the packets that skip the delay and so overtake earlier packets; default 0."
     ] = 0.0
-    corrupt_percent: Annotated[Percent, "Share of the packets in which one bit is flipped; default 0."] = 0.0
+    corrupt_percent: Annotated[Percent, "Percentage of the packets in which one bit is flipped; default 0."] = 0.0
 
     def validate(self) -> Violation | None:
         if not (self.delay_ms or self.jitter_ms or self.duplicate_percent or self.corrupt_percent):
-            return MissingField("a delay, a jitter, duplicates or damage, or nothing would happen")
+            return MissingField(
+                "delayMs, jitterMs, duplicatePercent or corruptPercent above 0; otherwise nothing would happen"
+            )
         if self.reorder_percent and not self.delay_ms:
             return FieldConflict("delayMs above 0 together with reorderPercent: only delayed packets can be overtaken")
         return super().validate()
@@ -45,6 +47,6 @@ FAULT = FaultType(
     symptom="slow",
     needs=("netAdmin", "nftables", "netem"),
     revert_seconds=1.4,
-    activity_phrase="while its packets were late",
+    activity_phrase="while its packets were delayed",
     example={"ports": 5432, "delayMs": 100},
 )

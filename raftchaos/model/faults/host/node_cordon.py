@@ -19,5 +19,5 @@ FAULT = FaultType(
     symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    activity_phrase="while it was to be cordoned",
+    activity_phrase="while cordoning it",
 )

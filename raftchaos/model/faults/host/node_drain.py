@@ -22,5 +22,5 @@ FAULT = FaultType(
     symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    activity_phrase="while it was to be drained",
+    activity_phrase="while draining it",
 )

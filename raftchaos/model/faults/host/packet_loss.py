@@ -12,9 +12,9 @@ from raftchaos.model.schema.values import PositivePercent
 class PacketLossParameters(NetworkParameters):
     """Drops each packet at random, independently of the packets before it."""
 
-    percent: Annotated[PositivePercent, "Share of the packets that are dropped, above 0, at most 100; default 10."] = (
-        10.0
-    )
+    percent: Annotated[
+        PositivePercent, "Percentage of the packets that are dropped, above 0, at most 100; default 10."
+    ] = 10.0
     direction: Annotated[
         Direction, "Which packets are lost: both (the default), incoming (to this node), or outgoing (to the hosts)."
     ] = "both"

@@ -14,14 +14,13 @@ class PacketRejectParameters(NetworkParameters):
 
     answer: Annotated[
         Literal["tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"],
-        "What the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages portUnreachable, "
-        "hostUnreachable and adminProhibited. TCP of this node reacts to those at its next retransmission, after a "
-        "second; its UDP senders get EPERM.",
+        "The error that the sender gets: tcpReset (the default; TCP only), or one of the ICMP messages "
+        "portUnreachable, hostUnreachable and adminProhibited. On this node, TCP senders notice an ICMP message only "
+        "at their next retransmission, after a second, and UDP senders get EPERM.",
     ] = "tcpReset"
     direction: Annotated[
         Direction,
-        "Whose packets are refused: both (the default), incoming (those of the hosts), or outgoing (those of this "
-        "node).",
+        "Which packets are rejected: both (the default), incoming (to this node), or outgoing (to the hosts).",
     ] = "both"
 
     def validate(self) -> Violation | None:

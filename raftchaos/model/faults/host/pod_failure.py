@@ -20,5 +20,5 @@ FAULT = FaultType(
     symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    activity_phrase="while it was to be down",
+    activity_phrase="while stopping its containers",
 )

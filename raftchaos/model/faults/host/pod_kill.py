@@ -17,7 +17,7 @@ class PodKillParameters(OneShotParameters):
 
     grace_seconds: Annotated[
         Annotated[int, Meta(ge=0, le=3600)] | None,
-        "Seconds that the pod's processes get to exit, 0 to 3600; if omitted, the pod's own grace period.",
+        "Time that the pod's processes have to exit, in seconds, 0 to 3600; if omitted, the pod's own grace period.",
     ] = None
 
 
@@ -29,5 +29,5 @@ FAULT = FaultType(
     symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    activity_phrase="when it was to be deleted",
+    activity_phrase="when deleting it",
 )

@@ -51,7 +51,9 @@ def _add_sig_prefix(name: Any) -> Any:
 
 def _validate_signal(name: str) -> Violation | None:
     if name in _STOP_SIGNALS:
-        return InvalidValue("a signal that stops no process; the fault process_pause stops and continues")
+        return InvalidValue(
+            "a signal that does not suspend the process; to suspend and resume it, use the fault process_pause"
+        )
     return None if name in SIGNALS else InvalidValue("the name of a signal, such as SIGTERM or HUP")
 
 
@@ -66,7 +68,7 @@ class ProcessKillParameters(RequiredProcessSelection):
     ] = "SIGKILL"
     count: Annotated[
         Annotated[int, Meta(ge=1, le=limits.MAX_RUN_TARGETS)] | None,
-        "How many of the processes are signalled each time, drawn by the task's seed; if omitted, all.",
+        "Number of matching processes to signal each time, chosen at random using the task's seed; if omitted, all.",
     ] = None
     every: EveryParameter = None
 
@@ -78,6 +80,6 @@ FAULT = FaultType(
     summary="processes are sent a signal, once or repeatedly",
     symptom="down",
     revert_seconds=0.5,
-    activity_phrase="when it was to be signalled",
+    activity_phrase="when sending the signal",
     example={"name": "checkout*"},
 )

@@ -16,9 +16,9 @@ FAULT = FaultType(
     type="process_pause",
     kind="continuous",
     parameters=ProcessPauseParameters,
-    summary="processes are frozen with their connections open, and continue afterwards",
+    summary="processes are frozen with their connections open, and resume afterward",
     symptom="slow",
     revert_seconds=0.5,
-    activity_phrase="while it was to be paused",
+    activity_phrase="while pausing it",
     example={"name": "checkout*"},
 )

@@ -28,12 +28,12 @@ class ProcessRestartParameters(ProcessSelection):
             Constraint(_UNIT_NAME.fullmatch, "the full name of a systemd unit, such as nginx.service"),
         ]
         | None,
-        "A systemd unit with its suffix, e.g. nginx.service; needs systemd.",
+        "Name of a systemd unit, including its suffix, such as nginx.service. Requires systemd.",
     ] = None
     command: Annotated[
         Command | None,
-        "File name of an executable in the peer's --plugins folder, followed by its arguments. It runs without a "
-        "shell. Select the restarted processes too, so that they can be counted.",
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
+        "without a shell. Also select the processes that it restarts, so that they can be counted.",
     ] = None
     every: EveryParameter = None
 
@@ -41,7 +41,7 @@ class ProcessRestartParameters(ProcessSelection):
         if (self.unit is None) is (self.command is None):
             return FieldConflict("either unit (a systemd unit) or command")
         if self.unit is not None and self.has_selector:
-            return FieldConflict("a unit alone: it names its processes itself")
+            return FieldConflict("unit without a process selector: the unit already determines the processes")
         if self.command is not None and not self.has_selector:
             return FieldConflict(f"the command together with {SELECTION_RULE}")
         return super().validate()
@@ -54,6 +54,6 @@ FAULT = FaultType(
     summary="a service is restarted, by systemd or by an allowed command",
     symptom="down",
     revert_seconds=1.5,
-    activity_phrase="when it was to be restarted",
+    activity_phrase="when restarting it",
     example={"unit": "checkout.service"},
 )

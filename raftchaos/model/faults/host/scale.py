@@ -26,9 +26,9 @@ FAULT = FaultType(
     type="scale",
     kind="continuous",
     parameters=ScaleParameters,
-    summary="a Deployment or StatefulSet has fewer pods, or more",
+    summary="a Deployment or StatefulSet is scaled down or up",
     symptom="down",
     needs=("kubernetes",),
     revert_seconds=1.5,
-    activity_phrase="while it was to be scaled",
+    activity_phrase="while scaling it",
 )

@@ -21,8 +21,8 @@ class BandwidthParameters(ConnectionFaultParameters):
     ]
     shared_by: Annotated[
         Literal["connection", "proxy"],
-        "connection (the default): each connection has its own limit; proxy: all connections of the proxy share "
-        "it, as on a network link.",
+        "Scope of the limit. connection (the default): each connection has its own limit; proxy: all connections of "
+        "the proxy share one limit, as on a network link.",
     ] = "connection"
     direction: Annotated[Direction, "Which data is limited: downstream (the default), upstream, or both."] = (
         "downstream"

@@ -14,7 +14,8 @@ class BlackholeParameters(ConnectionFaultParameters):
 
     close_after_ms: Annotated[
         Milliseconds,
-        "Time under the fault after which a connection is closed, in milliseconds, 0 to 600000; default 0: never.",
+        "Closes a connection after the fault has affected it for this long, in milliseconds, 0 to 600000; default 0. "
+        "With 0, connections are never closed.",
     ] = 0.0
     direction: Annotated[
         Direction,
@@ -22,8 +23,8 @@ class BlackholeParameters(ConnectionFaultParameters):
     ] = "downstream"
     afterwards: Annotated[
         Literal["resume", "close"],
-        "What happens to a connection when the fault ends: resume (the default): held data arrives, as when a "
-        "network heals; close: it is closed, and held data is lost.",
+        "What happens to a connection when the fault ends. resume (the default): the held data is delivered, as when "
+        "a network recovers; close: the connection is closed, and the held data is lost.",
     ] = "resume"
     # The toxiproxy API sets "dropped", which discards the data instead of holding it.
     data: Annotated[Literal["held", "dropped"], INTERNAL] = "held"

@@ -16,8 +16,8 @@ class ConnectionLimitParameters(ConnectionFaultParameters):
     max_connections: Annotated[
         int,
         Meta(ge=0, le=limits.MAX_PROXY_CONNECTIONS),
-        "Connections that may be open at once. Those that are open when the fault begins count, and stay open; "
-        "further ones are reset.",
+        "Maximum number of concurrent connections; additional ones are reset. Connections that are already open when "
+        "the fault begins count toward the limit, but stay open.",
     ]
 
 

@@ -21,7 +21,7 @@ class ConnectionRefusedParameters(ConnectionFaultParameters):
     # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
     unseen: Annotated[bool, INTERNAL] = False
 
-    # Without a listener, connections would go straight to the pod. Use `packet_reject` to refuse them there.
+    # If the proxy stopped listening, connections would go straight to the pod. For pods, use `packet_reject`.
     supports_pods = False
 
 

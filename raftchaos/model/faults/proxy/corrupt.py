@@ -15,13 +15,15 @@ class CorruptParameters(ConnectionFaultParameters):
 
     mode: Annotated[
         Literal["bitFlips", "randomBytes", "truncation"],
-        "bitFlips (the default): one bit of a byte is flipped; randomBytes: a byte is replaced with a random one; "
-        "truncation: only the first half of a burst arrives.",
+        "How data is corrupted. bitFlips (the default): one bit of a byte is flipped; randomBytes: a byte is replaced "
+        "with a random one; truncation: only the first half of a burst of data arrives.",
     ] = "bitFlips"
     rate: Annotated[
-        Probability, "Share of the bytes that are damaged, 0 to 0.1; of the bursts (truncation) 0 to 1; default 0.001."
+        Probability,
+        "Share of the bytes that are corrupted, 0 to 0.1; default 0.001. With truncation, the share of the bursts "
+        "that are truncated, 0 to 1.",
     ] = 0.001
-    direction: Annotated[Direction, "Which data is damaged: downstream (the default), upstream, or both."] = (
+    direction: Annotated[Direction, "Which data is corrupted: downstream (the default), upstream, or both."] = (
         "downstream"
     )
 
@@ -35,7 +37,7 @@ FAULT = ProxyFaultType(
     type="corrupt",
     parameters=CorruptParameters,
     protocol="tcp",
-    summary="data through a proxy arrives damaged",
+    summary="data through a proxy is corrupted",
     symptom="wrong",
     activity_phrase="while its data was damaged",
     example={"rate": 0.01},

@@ -1,7 +1,8 @@
 """The internal `explore` fault, which makes proxies take part in a search for weak spots.
 
-The proxies add trial tokens to requests and inject the faults that those tokens name. `spec.explore` resolves to this
-fault; documents cannot name it directly.
+The *entry*, the proxy in front of the service, adds a *trial token* to requests: a header value that says which faults
+the request should get. The proxies inject the faults that the token names. `spec.explore` resolves to this fault;
+documents cannot name it directly.
 
 This module also defines which fault types a search can use as *candidates*, the faults that it tries. A candidate is
 either injected into single requests, or is a *global fault*, which affects all requests while it is active.
@@ -40,7 +41,11 @@ def validate_candidate(type_: str, parameters: Mapping[str, Any], *, is_global: 
     """
     allowed_types = GLOBAL_FAULT_TYPES if is_global else PER_REQUEST_TYPES
     if type_ not in allowed_types:
-        hint = ", or this one only at proxies that `everybody` names" if type_ in GLOBAL_FAULT_TYPES else ""
+        hint = (
+            "; this type is allowed only at proxies that are listed in `everybody`"
+            if type_ in GLOBAL_FAULT_TYPES
+            else ""
+        )
         return FieldConflict(f"one of the types {', '.join(sorted(allowed_types))}{hint}")
     selectors = [name for name in _SELECTING_PARAMETERS if parameters.get(name) is not None]
     if parameters.get("probability", 1) != 1:
@@ -48,7 +53,7 @@ def validate_candidate(type_: str, parameters: Mapping[str, Any], *, is_global: 
     if parameters.get("pattern", "random") != "random":
         selectors.append("pattern")
     if selectors:
-        return FieldConflict(f"a fault without {selectors[0]}: the search chooses the requests that get it")
+        return FieldConflict(f"a fault without {selectors[0]}: the search chooses which requests are affected")
     return None
 
 
@@ -68,7 +73,7 @@ class ExploreParameters(ProxyParameters):
         return from_plain(self.exploration, Exploration)
 
     def target_proxies(self, available: list[str]) -> list[str]:
-        """Return the named proxies, or else the entry and the candidates' proxies that are `available`."""
+        """Return the proxies that `proxy` names, or else the `available` proxies that the exploration involves."""
         if self.proxy is not None:
             return list(self.proxy)
         exploration = self.decode_exploration()

@@ -48,7 +48,8 @@ class CallMatch(ConnectionMatch):
         Paths | None, "Service and method, such as /shop.Cart/* or */AddItem, or a list; * matches any characters."
     ] = None
     header: Annotated[
-        HeaderPatterns | None, "Metadata by name with the value that it must have, or a list; * matches any characters."
+        HeaderPatterns | None,
+        "Metadata keys, each with its required value or a list of allowed values; * matches any characters.",
     ] = None
 
 
@@ -59,55 +60,62 @@ class GrpcParameters(ProxyParameters):
         1.0
     )
     match: Annotated[
-        CallMatch | None, "Only calls for which all fields match: {clientAddress, host, path, header}; if omitted, all."
+        CallMatch | None,
+        "Affects only calls that match all given fields: {clientAddress, host, path, header}; if omitted, all calls.",
     ] = None
     sample: Annotated[
         Sample | None,
-        "Affect only a sample of the users, the same on every node: {percent, by}; the others are counted as the "
-        "control group.",
+        "Affects only a sample of the users: {percent, by}. The sample is the same on every node, and the other users "
+        "form the control group.",
     ] = None
     action: Annotated[
         Literal["status", "abort", "delay"],
-        "status (the default): the call fails without reaching the service; abort: it is cut off after some "
-        "messages; delay: its messages and its end are delayed. The last two also affect calls that are already "
-        "open.",
+        "What happens to a call. status (the default): the call fails without reaching the service; abort: the call "
+        "is cut off after `afterMessages` messages; delay: the call's messages and its completion are delayed. abort "
+        "and delay also affect calls that are already open.",
     ] = "status"
     status: Annotated[
         StatusName | Annotated[int, Meta(ge=1, le=16)] | None,
         _EXPECTED_STATUS,
-        "Status code by name or number, e.g. UNAVAILABLE or 14 (the default of status); if abort has none, the "
-        "stream is reset (RST_STREAM), which clients report as INTERNAL.",
+        "gRPC status code, by name or number, such as UNAVAILABLE or 14. If omitted, the action status uses "
+        "UNAVAILABLE, and the action abort resets the stream (RST_STREAM), which clients report as INTERNAL.",
     ] = None
     message: Annotated[
-        str, Meta(max_length=limits.MAX_HEADER_LENGTH), "Text of the status; default: a line that names raftchaos."
+        str,
+        Meta(max_length=limits.MAX_HEADER_LENGTH),
+        "Error message that accompanies the status; default: a line that names raftchaos.",
     ] = "raftchaos: this error was injected by an experiment"
     after_messages: Annotated[
         int,
         Meta(ge=1, le=limits.MAX_TRAFFIC_BYTES),
-        "Messages of a call that arrive before it is cut (abort), at least 1; default 1.",
+        "Number of messages that are delivered before the call is cut off when `action` is abort, at least 1; default "
+        "1.",
     ] = 1
     delay_ms: Annotated[
         Milliseconds | None,
-        "Delay of a message (delay; if omitted, 1000) or of the error (status; if omitted, 0), in milliseconds, 0 "
-        "to 600000.",
+        "Delay in milliseconds, 0 to 600000. When `action` is delay, it applies to each message and defaults to 1000. "
+        "When `action` is status, it applies to the error and defaults to 0.",
     ] = None
     jitter_ms: Annotated[
         Milliseconds,
-        "Delays are drawn uniformly from delayMs - jitterMs to delayMs + jitterMs, none below 0; default 0.",
+        "Random variation of the delay, in milliseconds; default 0. Each delay is drawn uniformly from delayMs - "
+        "jitterMs to delayMs + jitterMs, and is never below 0.",
     ] = 0.0
     direction: Annotated[
         Direction,
-        "Whose messages are counted or delayed: downstream (from the service, the default), upstream (from the "
+        "Which messages are counted or delayed: downstream (from the service, the default), upstream (from the "
         "client), or both.",
     ] = "downstream"
-    name_fault: Annotated[bool, "Whether the response metadata raftchaos-fault names the fault; default false."] = False
+    name_fault: Annotated[
+        bool, "Whether to add the response metadata raftchaos-fault, which names the fault; default false."
+    ] = False
 
 
 FAULT = ProxyFaultType(
     type="grpc",
     parameters=GrpcParameters,
     protocol="http",
-    summary="gRPC calls fail with a status, break off after some messages, or are late",
+    summary="gRPC calls fail with a status, are aborted after some messages, or are delayed",
     symptom="wrong",
     activity_phrase="while its calls were disrupted",
     example={"action": "status", "probability": 0.1},

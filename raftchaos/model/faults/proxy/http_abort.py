@@ -15,15 +15,20 @@ class HttpAbortParameters(ResponseFaultParameters):
     """
 
     after_bytes: Annotated[
-        ByteCount, "Bytes of the body that still arrive; a body of at most this size passes. Default 0."
+        ByteCount,
+        "Number of body bytes that are delivered before the interruption; default 0. A body of at most this size "
+        "passes unchanged.",
     ] = 0
     after_events: Annotated[
-        ByteCount | None, "Events of a stream that still arrive, before afterBytes of the next one."
+        ByteCount | None,
+        "Number of server-sent events that are delivered before the interruption. `afterBytes` then counts from the "
+        "start of the next event.",
     ] = None
     ending: Annotated[
         Literal["reset", "close", "stall", "complete"],
-        "What happens then. reset (the default) and close: the connection ends, by RST or FIN. stall: nothing "
-        "more arrives until the fault ends. complete: the response ends as if the body were complete.",
+        "How the response is interrupted. reset (the default): the connection is reset (RST); close: the connection "
+        "is closed (FIN); stall: nothing more arrives until the fault ends; complete: the response ends as if the "
+        "body were complete.",
     ] = "reset"
 
 
@@ -31,7 +36,7 @@ FAULT = ProxyFaultType(
     type="http_abort",
     parameters=HttpAbortParameters,
     protocol="http",
-    summary="responses or streams of events break off, stall or end too early",
+    summary="responses or event streams are cut off, stall, or end too early",
     symptom="down",
     activity_phrase="while its responses broke off",
     example={"afterBytes": 100},

@@ -36,15 +36,17 @@ class HttpErrorParameters(RequestFaultParameters):
     ] = None
     provider: Annotated[
         Provider | None,
-        "The provider whose errors are imitated, so that its client library recognizes them: body, content type "
-        "and headers are as anthropic, gemini, openai, s3 or stripe send them for that status (as of 2026).",
+        "The API provider whose errors are imitated, so that its client library recognizes them: anthropic, gemini, "
+        "openai, s3 or stripe. The body, content type and headers match what the provider sends for the status (as of "
+        "2026).",
     ] = None
     body: Annotated[
         Body | None,
         "Body of the responses: text, or data that is sent as JSON; if omitted, a line that names raftchaos.",
     ] = None
     content_type: Annotated[
-        HeaderValue | None, "Content type of the body; if omitted, application/json for data, text/plain for a text."
+        HeaderValue | None,
+        "Content type of the body; if omitted, application/json for structured data and text/plain for text.",
     ] = None
     headers: Annotated[
         Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta(min_length=1, max_length=_MAX_HEADERS)] | None,
@@ -57,18 +59,22 @@ class HttpErrorParameters(RequestFaultParameters):
     ] = 0.0
     pattern: Annotated[
         Literal["random", "burst", "sequential"],
-        "Which requests fail. random (the default): each fails with the given probability; burst: each starts a "
-        "burst of errorsInRow errors with that probability; sequential: the first errorsInRow requests of each "
-        "client fail, then none.",
+        "Which requests fail. random (the default): each request fails with the given probability; burst: with that "
+        "probability, a request starts a burst of errorsInRow errors; sequential: the first errorsInRow requests of "
+        "each client fail, and later ones pass.",
     ] = "random"
-    errors_in_row: Annotated[Count, "Number of consecutive errors, for burst and sequential; default 3."] = 3
+    errors_in_row: Annotated[
+        Count, "Number of consecutive errors when `pattern` is burst or sequential; default 3."
+    ] = 3
     passes_in_row: Annotated[
-        Count | None, "For sequential: requests that pass before the errors begin again; if omitted, they never do."
+        Count | None,
+        "Number of requests that pass before the errors begin again when `pattern` is sequential; if omitted, the "
+        "errors do not repeat.",
     ] = None
     per: Annotated[
         ClientKeySpec,
-        "What identifies a client, for sequential: clientAddress (the default), connection, header:NAME or "
-        "cookie:NAME.",
+        "How clients are identified when `pattern` is sequential: clientAddress (the default), connection, "
+        "header:NAME or cookie:NAME.",
     ] = "clientAddress"
 
     @classmethod
@@ -84,7 +90,7 @@ class HttpErrorParameters(RequestFaultParameters):
         if self.status_code is not None and self.status_codes is not None:
             return ExclusiveFields(("statusCode", "statusCodes"))
         if self.provider is not None and (self.body is not None or self.content_type is not None):
-            return FieldConflict("provider, or body and contentType, not both")
+            return FieldConflict("either provider or a custom body and contentType, not both")
         if self.passes_in_row is not None and self.pattern != "sequential":
             return FieldConflict("passesInRow only with pattern: sequential")
         return None

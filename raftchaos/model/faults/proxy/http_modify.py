@@ -19,26 +19,29 @@ FRAMING_HEADERS = frozenset({"content-length", "transfer-encoding", "connection"
 
 _HeaderName = Annotated[
     HttpToken,
-    Constraint(lambda name: name.lower() not in FRAMING_HEADERS, "a header that does not say where a message ends"),
+    Constraint(
+        lambda name: name.lower() not in FRAMING_HEADERS, "a header that does not determine where a message ends"
+    ),
 ]
 
 
 class HttpModifyParameters(ResponseFaultParameters):
-    """Changes HTTP responses or requests. They remain valid, because their length is adjusted to the new body."""
+    """Changes HTTP responses or requests. Their declared length is adjusted to the new body, so they remain valid."""
 
     direction: Annotated[
-        Literal["downstream", "upstream"], "Which messages: downstream (responses, the default) or upstream (requests)."
+        Literal["downstream", "upstream"],
+        "Which messages are changed: downstream (responses, the default) or upstream (requests).",
     ] = "downstream"
     status_code: Annotated[
         Annotated[
             int, Meta(ge=200, le=599), Constraint(lambda code: code not in (204, 304), "a status that allows a body")
         ]
         | None,
-        "Status that responses get, 200 to 599.",
+        "Replacement status code for responses, 200 to 599.",
     ] = None
     set_headers: Annotated[
         Annotated[dict[_HeaderName, Annotated[HeaderValue, SECRET]], _HEADER_COUNT_RANGE] | None,
-        "Headers to set, by name, with their value; they replace those of the same name.",
+        "Header names and values to set. Existing headers with the same name are replaced.",
     ] = None
     remove_headers: Annotated[
         Annotated[list[_HeaderName], _HEADER_COUNT_RANGE, ONE_OR_MORE] | None,
@@ -48,11 +51,14 @@ class HttpModifyParameters(ResponseFaultParameters):
         Body | None, "Replacement body: text, or data that is sent as JSON. Set its content type with setHeaders."
     ] = None
     keep_bytes: Annotated[
-        ByteCount | None, "Bytes of the body that arrive, as if the body were complete; if omitted, all."
+        ByteCount | None,
+        "Truncates the body to this many bytes and delivers it as if it were complete; if omitted, the whole body is "
+        "kept.",
     ] = None
     corrupt_rate: Annotated[
         CorruptionRate | None,
-        "Share of the body's bytes that are damaged, 0 to 0.1, at least the first one; if omitted, none.",
+        "Share of the body's bytes that are corrupted, 0 to 0.1. The first byte is always corrupted. If omitted, "
+        "nothing is corrupted.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -75,7 +81,7 @@ FAULT = ProxyFaultType(
     type="http_modify",
     parameters=HttpModifyParameters,
     protocol="http",
-    summary="status, headers or bodies of HTTP messages are changed, truncated or damaged",
+    summary="the status, headers or bodies of HTTP messages are changed, truncated or corrupted",
     symptom="wrong",
     activity_phrase="while its messages were changed",
     example={"removeHeaders": ["Cache-Control"]},

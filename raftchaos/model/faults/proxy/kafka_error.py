@@ -62,10 +62,12 @@ class KafkaMatch(ConnectionMatch):
 
     api: Annotated[
         Annotated[list[KafkaApi], Meta(min_length=1, max_length=16), ONE_OR_MORE] | None,
-        "Kind of the request, such as produce, fetch, metadata, heartbeat or offset_commit, or a list.",
+        "Request type, such as produce, fetch, metadata, heartbeat or offset_commit, or a list.",
     ] = None
-    topic: Annotated[Globs | None, "Topic, such as orders*, or a list; other topics of a request are served."] = None
-    group: Annotated[Globs | None, "Consumer group, or a list; Produce and Fetch name none."] = None
+    topic: Annotated[
+        Globs | None, "Topic, such as orders*, or a list. Other topics in the same request are served normally."
+    ] = None
+    group: Annotated[Globs | None, "Consumer group, or a list. Produce and Fetch requests do not name a group."] = None
 
 
 class KafkaErrorParameters(ConnectionFaultParameters):
@@ -77,22 +79,23 @@ class KafkaErrorParameters(ConnectionFaultParameters):
     error: Annotated[
         KafkaErrorName,
         "Kafka's name for the error. not_leader_or_follower (the default): the leader has moved; "
-        "leader_not_available: there is no leader, and Metadata reports that too; request_timed_out, "
-        "not_enough_replicas_after_append: the records are still written; throttle: a quota is exceeded. "
-        "Only requests that a broker could fail with this error get it, unless "
-        f"`match` has an `api`. All of them: {_ERROR_NAMES_TEXT}.",
+        "leader_not_available: there is no leader, which Metadata responses also report; request_timed_out, "
+        "not_enough_replicas_after_append: the request fails, but its records are still written; throttle: a quota is "
+        "exceeded. Unless `match` sets `api`, only requests that a real broker could fail with this error are "
+        f"affected. All errors: {_ERROR_NAMES_TEXT}.",
     ] = "not_leader_or_follower"
     throttle_ms: Annotated[
         Annotated[int, Meta(ge=1, le=300_000)],
-        "For throttle: how long a broker stops reading after each response to Produce or Fetch, in milliseconds; "
-        "default 1000.",
+        "Time for which the broker stops reading after each Produce or Fetch response when `error` is throttle, in "
+        "milliseconds; default 1000.",
     ] = 1000
     probability: Annotated[
-        Probability, "Share of these requests that are refused, 0 to 1; default 1; 0 refuses none."
+        Probability, "Share of the matching requests that are rejected, 0 to 1; default 1; 0 rejects none."
     ] = 1.0
     match: Annotated[
         KafkaMatch | None,
-        "Only requests for which all fields match: {clientAddress, host, api, topic, group}; if omitted, all.",
+        "Affects only requests that match all given fields: {clientAddress, host, api, topic, group}; if omitted, all "
+        "requests.",
     ] = None
 
     @classmethod
@@ -104,7 +107,7 @@ class KafkaErrorParameters(ConnectionFaultParameters):
     def validate(self) -> Violation | None:
         match = self.match or KafkaMatch()
         if self.error == "throttle" and (match.group or set(match.api or ()) - {"produce", "fetch"}):
-            return FieldConflict("throttle with the api produce or fetch, and without a group")
+            return FieldConflict("throttle only with the api produce or fetch, and without a group")
         return super().validate()
 
 

@@ -20,7 +20,7 @@ class Quantile(SpecModel):
     """A point of a measured latency distribution."""
 
     percent: Annotated[Percent, "Percentage of the measured delays that were at most latencyMs."]
-    latency_ms: Annotated[Milliseconds, "Milliseconds, 0 to 600000."]
+    latency_ms: Annotated[Milliseconds, "Delay at this percentile, in milliseconds, 0 to 600000."]
 
 
 def _is_monotonic(points: Sequence[Quantile]) -> bool:
@@ -33,7 +33,7 @@ def _is_monotonic(points: Sequence[Quantile]) -> bool:
 _Quantiles = Annotated[
     list[Quantile],
     Meta(min_length=1, max_length=_MAX_QUANTILES),
-    Constraint(_is_monotonic, "quantiles with rising percents and latencies that do not fall"),
+    Constraint(_is_monotonic, "quantiles with increasing percent and non-decreasing latencyMs"),
 ]
 
 
@@ -41,22 +41,23 @@ class LatencyParameters(ConnectionOrRequestParameters):
     """Delays the data that flows through a proxy. With an HTTP matcher, only matching exchanges are delayed."""
 
     latency_ms: Annotated[
-        Milliseconds, "Delay in milliseconds, 0 to 600000; the mean of those that are drawn; default 100."
+        Milliseconds, "Delay in milliseconds, 0 to 600000; default 100. With jitter, this is the mean delay."
     ] = 100.0
     jitter_ms: Annotated[
         Milliseconds,
-        "How much the delays differ: by at most this much from latencyMs (uniform), or their standard deviation "
-        "(normal, pareto), never below zero; in milliseconds, 0 to 600000; default 0.",
+        "Random variation of the delay, in milliseconds, 0 to 600000; default 0. It is the maximum deviation from "
+        "latencyMs for the uniform distribution, and the standard deviation for normal and pareto. Delays are never "
+        "below zero.",
     ] = 0.0
     distribution: Annotated[
         Literal["uniform", "normal", "pareto"],
-        "How delays are drawn: uniform (the default), normal, or pareto: most a little shorter, few very long, as "
-        "on a busy network.",
+        "Distribution of the delays: uniform (the default), normal, or pareto. With pareto, most delays are slightly "
+        "below the mean and a few are very long, as on a busy network.",
     ] = "uniform"
     quantiles: Annotated[
         _Quantiles | None,
-        "Delays as they were measured, in place of latencyMs, jitterMs and distribution: a list of {percent, "
-        "latencyMs}, such as p50 and p99; between two of them delays are drawn uniformly.",
+        "A measured latency distribution, used instead of latencyMs, jitterMs and distribution: a list of {percent, "
+        "latencyMs}, such as p50 and p99. Between adjacent points, delays are drawn uniformly.",
     ] = None
     direction: Annotated[
         Direction,
@@ -66,8 +67,8 @@ class LatencyParameters(ConnectionOrRequestParameters):
 
     every_event: Annotated[
         bool,
-        "Whether each event of a stream is delayed relative to the previous one, as from a slow language model; "
-        "default false: the whole stream is late.",
+        "Whether each event of a stream is delayed relative to the previous one, as with a slow language model; "
+        "default false. If false, the stream is delayed as a whole.",
     ] = False
 
     def validate(self) -> Violation | None:
@@ -79,7 +80,7 @@ class LatencyParameters(ConnectionOrRequestParameters):
             return None
         has_default_delay = (self.latency_ms, self.jitter_ms, self.distribution) == (100.0, 0.0, "uniform")
         if not has_default_delay:
-            return FieldConflict("quantiles, or latencyMs, jitterMs and distribution, not both")
+            return FieldConflict("either quantiles or the parameters latencyMs, jitterMs and distribution, not both")
         return None
 
     @classmethod

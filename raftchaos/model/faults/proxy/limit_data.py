@@ -12,7 +12,8 @@ class LimitDataParameters(ConnectionFaultParameters):
     """Closes each connection through a proxy after it has carried a given number of bytes."""
 
     limit_bytes: Annotated[
-        ByteCount, "Bytes that still pass on each connection, counted from when the fault first affects it."
+        ByteCount,
+        "Number of bytes after which a connection is closed, counted from when the fault first affects the connection.",
     ]
     direction: Annotated[
         Literal["downstream", "upstream"],
@@ -26,6 +27,6 @@ FAULT = ProxyFaultType(
     protocol="tcp",
     summary="connections through a proxy are closed after a given number of bytes",
     symptom="down",
-    activity_phrase="while its connections were cut off by their size",
+    activity_phrase="while its connections were cut off at a size limit",
     example={"limitBytes": 1000},
 )

@@ -13,8 +13,8 @@ class LimitTimeParameters(ConnectionFaultParameters):
 
     limit_ms: Annotated[
         Milliseconds,
-        "Time from a connection's first byte, or its first one under the fault, until it is closed; in "
-        "milliseconds, 0 to 600000.",
+        "Time after which a connection is closed, in milliseconds, 0 to 600000. It counts from the first byte that "
+        "the connection carries while the fault is active.",
     ]
 
 
@@ -24,6 +24,6 @@ FAULT = ProxyFaultType(
     protocol="tcp",
     summary="connections through a proxy are closed some time after their first byte",
     symptom="down",
-    activity_phrase="while its connections were cut off by their age",
+    activity_phrase="while its connections were cut off at a time limit",
     example={"limitMs": 1000.0},
 )

@@ -40,9 +40,10 @@ class MySqlErrorParameters(StatementFaultParameters):
     error: Annotated[
         MySqlErrorName,
         Shorthand(_to_error_name),
-        "read_only (1290, the default): a replica refuses to write; deadlock (1213): the transaction is rolled back; "
-        "lock_wait_timeout (1205), interrupted (1317), disk_full (1021); too_many_connections (1040): logins fail. "
-        "Only statements that write fail, unless `match` names others. The number may replace the name.",
+        "The error, by name or number. read_only (1290, the default): a replica refuses to write; deadlock (1213): "
+        "the transaction is rolled back; lock_wait_timeout (1205), interrupted (1317), disk_full (1021): the "
+        "statement fails; too_many_connections (1040): logins fail. Only statements that write fail, unless `match` "
+        "selects others.",
     ] = "read_only"
 
 

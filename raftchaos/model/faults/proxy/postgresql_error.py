@@ -48,19 +48,19 @@ PostgreSqlErrorName = Literal[
 class PostgreSqlErrorParameters(StatementFaultParameters):
     """Makes PostgreSQL reject statements. Transactions and pipelines fail as they do with any other error.
 
-    With the error `read_only_sql_transaction`, `in_hot_standby`, `transaction_read_only` and `pg_is_in_recovery()` also
-    report a replica. Connections with TLS that the proxy does not terminate (`proxy add --tls`) pass unchanged and make
-    the verdict inconclusive.
+    If the error is `read_only_sql_transaction`, the server also appears to be a replica in `in_hot_standby`,
+    `transaction_read_only` and `pg_is_in_recovery()`. Connections with TLS that the proxy does not terminate (`proxy
+    add --tls`) pass unchanged and make the verdict inconclusive.
     """
 
     error: Annotated[
         PostgreSqlErrorName,
         Shorthand(_to_error_name),
-        "read_only_sql_transaction (the default): a replica refuses to write; serialization_failure, "
-        "deadlock_detected, lock_not_available, query_canceled, disk_full: a statement fails; admin_shutdown: the "
-        "server ends all sessions, also idle ones; cannot_connect_now, too_many_connections: it refuses new ones. Only "
-        "statements that write fail, unless `match` names others. "
-        "The code may replace the name: 25006, 57P01.",
+        "The error, by name or by SQLSTATE code, such as 25006 or 57P01. read_only_sql_transaction (the default): a "
+        "replica refuses to write; serialization_failure, deadlock_detected, lock_not_available, query_canceled, "
+        "disk_full: the statement fails; admin_shutdown: the server ends all sessions, including idle ones; "
+        "cannot_connect_now, too_many_connections: the server refuses new sessions. Only statements that write fail, "
+        "unless `match` selects others.",
     ] = "read_only_sql_transaction"
 
 

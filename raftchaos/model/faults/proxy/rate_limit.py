@@ -18,13 +18,18 @@ def _is_rate_limit_scope(text: str) -> bool:
 class RateLimitParameters(RequestFaultParameters):
     """Limits the rate of HTTP requests with a token bucket. Excess requests get status 429 with Retry-After."""
 
-    requests_per_second: Annotated[float, Meta(ge=1e-6, le=1e6), "Sustained rate of requests that pass, per second."]
-    burst: Annotated[int, Meta(ge=1, le=1_000_000), "Requests that may arrive at once after a pause; default 1."] = 1
+    requests_per_second: Annotated[
+        float, Meta(ge=1e-6, le=1e6), "Sustained number of requests per second that are allowed."
+    ]
+    burst: Annotated[
+        int, Meta(ge=1, le=1_000_000), "Number of requests that are allowed at once after an idle period; default 1."
+    ] = 1
     per: Annotated[
         str,
         Constraint(_is_rate_limit_scope, "proxy, route, clientAddress, connection, trace, header:NAME or cookie:NAME"),
-        "Whose requests are counted together: those of a client (clientAddress, the default, connection, "
-        "header:NAME or cookie:NAME), of a route (route: method and path) or all (proxy).",
+        "Which requests share a limit. clientAddress (the default), connection, header:NAME or cookie:NAME: each "
+        "client has its own limit; route: each combination of method and path has its own; proxy: all requests share "
+        "one.",
     ] = "clientAddress"
 
 

@@ -19,7 +19,11 @@ class CommandMatch(ConnectionMatch):
     """Selects commands. All fields must match; a list matches if any of its values does. `*` is a wildcard."""
 
     command: Annotated[Globs | None, "Name of the command, such as get or incr*, or a list."] = None
-    key: Annotated[Globs | None, "Its first argument, which is a key for nearly all, such as cart:*, or a list."] = None
+    key: Annotated[
+        Globs | None,
+        "Pattern for the command's first argument, such as cart:*, or a list. For nearly all commands, that argument "
+        "is a key.",
+    ] = None
 
 
 class RedisErrorParameters(ConnectionFaultParameters):
@@ -31,17 +35,18 @@ class RedisErrorParameters(ConnectionFaultParameters):
 
     error: Annotated[
         RedisErrorName,
-        "readonly (the default): a replica refuses to write, as after a failover; loading: it has just started; "
-        "oom: its memory is full; clusterdown, tryagain: as nodes of a cluster; masterdown, noreplicas: a part of "
-        "it is lost; busy: a script runs. Only commands that the real server would refuse fail, unless `match` "
-        "names commands.",
+        "The server state to imitate. readonly (the default): a replica refuses to write, as after a failover; "
+        "loading: the server has just started; oom: the server is out of memory; clusterdown, tryagain: errors of a "
+        "Redis Cluster node; masterdown, noreplicas: the server has lost its master or its replicas; busy: a script "
+        "is running. Unless `match` names commands, only the commands that a real server would reject fail.",
     ] = "readonly"
     probability: Annotated[
-        Probability, "Share of these commands that are refused, 0 to 1; default 1; 0 refuses none."
+        Probability, "Share of the matching commands that are rejected, 0 to 1; default 1; 0 rejects none."
     ] = 1.0
     match: Annotated[
         CommandMatch | None,
-        "Only commands for which all fields match: {clientAddress, host, command, key}; if omitted, all.",
+        "Affects only commands that match all given fields: {clientAddress, host, command, key}; if omitted, all "
+        "commands.",
     ] = None
 
 

@@ -13,17 +13,18 @@ class ResetPeerParameters(ConnectionFaultParameters):
 
     after_ms: Annotated[
         Milliseconds,
-        "Time under the fault before a connection is reset, in milliseconds, 0 to 600000; default 0: at once.",
+        "Delay before a connection is reset, in milliseconds, 0 to 600000; default 0. `since` determines when the "
+        "delay starts.",
     ] = 0.0
     since: Annotated[
         Literal["open", "firstByte"],
-        "When afterMs starts: open (the default): when the connection opened, or the fault began if that was "
-        "later; firstByte: at its first byte after that, which no longer arrives.",
+        "When afterMs starts counting. open (the default): when the connection opens or the fault begins, whichever "
+        "is later; firstByte: at the connection's first byte after that moment, and this byte is not delivered.",
     ] = "open"
     direction: Annotated[
         Direction,
-        "Which first byte is waited for: both (the default): the first of either; downstream (from the service) "
-        "or upstream (from the client). Without firstByte it makes no difference.",
+        "Direction of the byte that starts the delay: both (the default; whichever comes first), downstream (from the "
+        "service), or upstream (from the client). Ignored unless `since` is firstByte.",
     ] = "both"
 
 

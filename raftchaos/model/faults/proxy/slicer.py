@@ -16,15 +16,15 @@ _Size = Annotated[int, Meta(ge=1, le=64 * 1024)]
 class SlicerParameters(ConnectionFaultParameters):
     """Splits the data that flows through a proxy, to expose code that expects a whole message in one read."""
 
-    average_bytes: Annotated[_Size, "Size of a piece, 1 to 65536 bytes; default 64."] = 64
+    average_bytes: Annotated[_Size, "Average size of a piece, 1 to 65536 bytes; default 64."] = 64
     variation_bytes: Annotated[
         int,
         Meta(ge=0, le=64 * 1024),
-        "Sizes are drawn uniformly from averageBytes - variationBytes to averageBytes + variationBytes; smaller "
-        "than averageBytes; default 0.",
+        "Random variation of the size, smaller than averageBytes; default 0. Each size is drawn uniformly from "
+        "averageBytes - variationBytes to averageBytes + variationBytes.",
     ] = 0
     delay_ms: Annotated[Milliseconds, "Pause before each piece, in milliseconds, 0 to 600000; default 1."] = 1.0
-    direction: Annotated[Direction, "Which data is cut: downstream (the default), upstream, or both."] = "downstream"
+    direction: Annotated[Direction, "Which data is split: downstream (the default), upstream, or both."] = "downstream"
 
     def validate(self) -> Violation | None:
         if self.variation_bytes >= self.average_bytes:

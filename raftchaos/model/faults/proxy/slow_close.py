@@ -11,12 +11,13 @@ from raftchaos.model.schema.values import Direction, Milliseconds
 class SlowCloseParameters(ConnectionFaultParameters):
     """Delays the closing of connections through a proxy."""
 
-    delay_ms: Annotated[Milliseconds, "Delay of the end of a stream, in milliseconds, 0 to 600000; default 1000."] = (
-        1000.0
-    )
+    delay_ms: Annotated[
+        Milliseconds, "Delay before a close is passed on to the other end, in milliseconds, 0 to 600000; default 1000."
+    ] = 1000.0
     direction: Annotated[
         Direction,
-        "Which end is late: downstream (the service closes, the default), upstream (the client does), or both.",
+        "Which close is delayed: downstream (a close by the service, the default), upstream (a close by the client), "
+        "or both.",
     ] = "downstream"
 
 

@@ -18,13 +18,13 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
 
     problem: Annotated[
         Literal["expired", "wrongName", "unknownAuthority", "incompleteChain", "slow"],
-        "What is wrong with the certificate: it has expired, is for another host, is signed by an unknown "
-        "authority, or lacks its intermediate certificate. slow: the certificate is valid, but the handshake "
-        "begins late. All others need a proxy with --certificate auto and clients that raftchaos exec has "
-        "started, or pods with the init container of raftchaos.",
+        "The handshake problem. expired: the certificate has expired; wrongName: it is for another host; "
+        "unknownAuthority: it is signed by an unknown authority; incompleteChain: it lacks its intermediate "
+        "certificate; slow: it is valid, but the handshake is delayed. All values except slow require either a proxy "
+        "with `--certificate auto` and clients started by `raftchaos exec`, or pods with raftchaos's init container.",
     ]
     delay_ms: Annotated[
-        Milliseconds | None, "For how long clients wait (slow), in milliseconds, 0 to 600000; if omitted, 5000."
+        Milliseconds | None, "Handshake delay when `problem` is slow, in milliseconds, 0 to 600000; if omitted, 5000."
     ] = None
 
     @property
@@ -33,7 +33,7 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
 
     def validate(self) -> Violation | None:
         if self.needs_issued_certificate and self.delay_ms is not None:
-            return FieldConflict("delayMs with problem: slow")
+            return FieldConflict("delayMs only with problem: slow")
         if self.match is not None and self.match.host:
             return FieldConflict("match without host: clients send the host name only during the handshake")
         return None
@@ -43,7 +43,7 @@ FAULT = ProxyFaultType(
     type="tls_handshake",
     parameters=TlsHandshakeParameters,
     protocol="tcp",
-    summary="new clients see a certificate that is expired, for another host or not trusted, or wait for the handshake",
+    summary="new clients get an expired, mismatched or untrusted certificate, or a delayed handshake",
     symptom="down",
     activity_phrase="while its handshakes failed",
     example={"problem": "slow"},

@@ -27,24 +27,29 @@ class WebsocketParameters(RequestSelectionParameters):
     ] = 1.0
     action: Annotated[
         Literal["close", "drop", "delay", "corrupt"],
-        "drop (the default): a message does not arrive; delay: it is late, and so are those behind it; corrupt: "
-        "bytes of it are changed; close: in its place both ends get a close frame.",
+        "What happens to a message. drop (the default): it is not delivered; delay: it is delayed, along with the "
+        "messages behind it; corrupt: some of its bytes are changed; close: both ends get a close frame instead of "
+        "the message.",
     ] = "drop"
     close_code: Annotated[
         int,
         Meta(ge=1000, le=4999),
-        Constraint(_is_sendable_close_code, "a close code that may be sent (RFC 6455, 7.4), as 1001, 1011 or 4000"),
-        "Code of the close frames (close), 1000 to 4999; default 1011: something unexpected.",
+        Constraint(
+            _is_sendable_close_code, "a close code that may be sent (RFC 6455, 7.4), such as 1001, 1011 or 4000"
+        ),
+        "Close code when `action` is close, 1000 to 4999; default 1011. Code 1011 means an unexpected server error.",
     ] = 1011
-    delay_ms: Annotated[Milliseconds, "Delay of a message (delay), in milliseconds, 0 to 600000; default 1000."] = (
-        1000.0
-    )
+    delay_ms: Annotated[
+        Milliseconds, "Delay of a message when `action` is delay, in milliseconds, 0 to 600000; default 1000."
+    ] = 1000.0
     rate: Annotated[
         CorruptionRate,
-        "Share of a message's bytes that are changed (corrupt), 0 to 0.1, at least the first; default 0.01.",
+        "Share of a message's bytes that are changed when `action` is corrupt, 0 to 0.1; default 0.01. The first byte "
+        "is always changed.",
     ] = 0.01
     direction: Annotated[
-        Direction, "Which messages: downstream (from the service, the default), upstream (from the client), or both."
+        Direction,
+        "Which messages are affected: downstream (from the service, the default), upstream (from the client), or both.",
     ] = "downstream"
 
 
@@ -52,7 +57,7 @@ FAULT = ProxyFaultType(
     type="websocket",
     parameters=WebsocketParameters,
     protocol="http",
-    summary="WebSocket messages are lost, late or damaged, or connections are closed with a code",
+    summary="WebSocket messages are dropped, delayed or corrupted, or connections are closed with a close code",
     symptom="wrong",
     activity_phrase="while its messages were disrupted",
     example={"action": "drop", "probability": 0.1},
