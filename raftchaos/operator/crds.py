@@ -28,9 +28,11 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
         "one of scenario, faults and orchestration": "has(self.scenario) != has(self.faults)",
         "a step's orchestration field works only with `raftchaos run FILE`": "!has(self.orchestration)",
         "search or ramp, not both": "!has(self.search) || !has(self.ramp)",
-        "retries with backoffSeconds": "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)",
+        "backoffSeconds only together with retries": (
+            "!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)"
+        ),
         # `else` is reserved in CEL, so it is escaped.
-        "when with else": "!has(self.__else__) || has(self.when)",
+        "else only together with `when`": "!has(self.__else__) || has(self.when)",
         **_PODS_OR_SERVICES_RULE,
     },
     "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS_OR_SERVICES_RULE},
