@@ -13,7 +13,7 @@ functions that need them, because importing is most of the run time of a short c
 - `local_peer` starts a peer in the background for a user who has no cluster.
 - `error_text` formats errors, and `hints` explains why an experiment tested nothing.
 
-The files are in `cli/` at the top of the repository, where people look for them. The symbolic link `raftchaos/cli`
+The files are in `cli/` at the top of the repository, where they are easy to find. The symbolic link `raftchaos/cli`
 makes them `raftchaos.cli`, so that they are imported, checked and installed with the package.
 """
 
@@ -26,7 +26,7 @@ PEER_VARIABLE = "RAFTCHAOS_PEER"
 
 
 def reduce_garbage_collection() -> None:
-    """Make the garbage collector run less often. Call this before the imports.
+    """Make the garbage collector run less often. Call this before importing the commands.
 
     Imports create many objects and no garbage, and scanning those objects slows down a short command.
     """

@@ -50,7 +50,7 @@ async def expand_task_id(client: Client, task: str) -> str:
         return task
     if len(matches) > 1:
         raise UsageError(
-            f"found {len(matches)} tasks that begin with {task!r}: {', '.join(matches[:5])}", hint="type more of the id"
+            f"{len(matches)} task ids begin with {task!r}: {', '.join(matches[:5])}", hint="type more of the id"
         )
     return matches[0]
 

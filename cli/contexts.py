@@ -79,7 +79,7 @@ def require_addresses(peers: str) -> list[str]:
     """Parse `HOST:PORT[,…]` into a list of addresses. Raises `UsageError` if there is none."""
     parsed = parse_peers(peers)
     if not parsed:
-        raise UsageError("found no address of a peer", hint=f"give --peer HOST:PORT or set {PEER_VARIABLE}")
+        raise UsageError("no peer address was given", hint=f"give --peer HOST:PORT or set {PEER_VARIABLE}")
     return parsed
 
 
@@ -89,7 +89,8 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     The first of these that applies is used:
 
     1. The token in the environment.
-    2. A login that names one of the peers. It identifies the intended cluster, even if another has the address now.
+    2. A login that names one of the peers. The login identifies the intended cluster, even if another cluster now uses
+       that address.
     3. The identity of the local user, if a peer runs on this machine.
     4. The most recent login with its addresses, if no peers were named and `allow_fallback` is true.
 

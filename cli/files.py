@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
 _API_GROUP_MARKER = b"raftchaos.io/"
-"""The `apiVersion` prefix that every raftchaos document contains, and a peer's configuration does not."""
+"""The `apiVersion` prefix found in every raftchaos document, but not in a peer's configuration."""
 _INIT_HINT = "create your first experiments with `raftchaos init`"
 
 FILES_ARGUMENT = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
@@ -69,7 +69,7 @@ def read_documents(
         documents = load_files(texts, inputs)
     except InvalidDocument:
         _reject_peer_config(texts)
-        # The document may name a fault from an installed package. Finding those is slow, so it is done only now.
+        # The document may name a fault from an installed package. Loading packages is slow, so it is deferred.
         from raftchaos.faults.plugins import packages
 
         packages.load()
@@ -79,7 +79,7 @@ def read_documents(
         from raftchaos.model.schema.errors import spelling_hint
 
         raise UsageError(
-            f"found --set {name}, but the files define no such variable", hint=spelling_hint(name, variable_names)
+            f"cannot apply --set {name}: the files define no such variable", hint=spelling_hint(name, variable_names)
         )
     _warn_about_weak_probes(documents)
     return documents
@@ -239,7 +239,7 @@ def check_report(file: Path, report_format: str | None = None) -> None:
     if report_format is None:
         format_for_path(file)
     if file.is_dir() or not file.parent.is_dir():
-        raise UsageError(f"{file} cannot be written: found no folder {file.parent}, or a folder in place of the file")
+        raise UsageError(f"{file} cannot be written: it is a folder, or the folder {file.parent} does not exist")
 
 
 def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
@@ -249,9 +249,11 @@ def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
 
 
 def write_reports(reports: Sequence[TaskReport], file: Path, report_format: str | None = None) -> None:
-    """Write reports to a file, by default in the format that its suffix implies. Only JUnit holds several."""
+    """Write reports to a file, by default in the format that its suffix implies. Only JUnit can hold many."""
     try:
-        text = sanitize(report_text(reports, report_format or format_for_path(file)))  # `cat` may print it.
+        text = sanitize(
+            report_text(reports, report_format or format_for_path(file))
+        )  # The file may be shown in a terminal.
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

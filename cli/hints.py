@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
-"""The time until a proxy's first calls are known on every node.
+"""The time that it takes for every node to learn that a proxy has been used.
 
 A service must be healthy for longer than this before the first fault is injected.
 """
@@ -100,7 +100,7 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
 
 
 async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
-    """Return a hint for each proxy whose fault affected nothing and which had a client recently but has none now."""
+    """Return a hint for each proxy whose fault affected nothing and that has no open connections now."""
     ineffective_steps = (
         step
         for step in view.steps
@@ -116,7 +116,7 @@ async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
 
 
 async def _fetch_upstream_errors(client: Client) -> _UpstreamErrors:
-    """Return the upstream errors of each proxy, or nothing if the request fails. The verdict does not need them."""
+    """Return the upstream errors of each proxy, or an empty dict on failure, since they only serve as hints."""
     with contextlib.suppress(RaftchaosError):
         proxies = await client.proxies()
         return {(proxy.name, proxy.upstream): proxy.stats.upstream_errors if proxy.stats else 0 for proxy in proxies}

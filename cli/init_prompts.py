@@ -71,7 +71,7 @@ def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple
     """Parse a list of addresses and of numbers that refer to `suggestions`."""
     words = [word for word in re.split(r"[,\s]+", text) if word]
     if not words:
-        raise UsageError("found nothing, expected at least one address")
+        raise UsageError("enter at least one address")
     addresses_by_number = {str(number): dependency.address for number, dependency in enumerate(suggestions, 1)}
     return [parse_dependency(addresses_by_number.get(word, word)) for word in words]
 

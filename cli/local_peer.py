@@ -1,8 +1,8 @@
 """The local peer that `raftchaos run` starts in the background for a user who has no cluster.
 
-It is started only if no peer runs and the user named none. It outlives the command, because the service is connected to
-its proxies. Its settings may have come with someone else's files and the user may not have reviewed them, so it is
-started only if it serves this machine alone and is not part of a cluster.
+The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
+user's service is connected to its proxies. Its settings may come from someone else's files, which the user may not have
+reviewed. As a precaution, the peer is started only if it serves this machine alone and is not part of a cluster.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _SAFE_PEER_SETTINGS: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 """The peer settings that grant no additional access, provided that their addresses are on loopback."""
 _SAFE_PROXY_SETTINGS: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
-"""The proxy settings that grant no additional access, under the same condition."""
+"""The proxy settings that grant no additional access, provided that their addresses are on loopback."""
 _LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the end of the peer's log.
 _POLL_INTERVAL_SECONDS: Final = 0.02
 
@@ -43,7 +43,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
 
     Args:
         peers: The value of `--peer`.
-        files: The experiment files, near which the peer's configuration is searched.
+        files: The experiment files, next to which the peer's configuration is looked up.
         no_start_reason: The reason why no peer may be started for these files, or empty if one may.
 
     Raises:

@@ -218,7 +218,7 @@ def _run_command(args: list[str]) -> int:
         if requested_output_format(args) == "table":  # A group was named without a subcommand, so its help is shown.
             print(error.format_message(), file=sys.stderr)
             return UsageError.spec.exit_code
-        raise UsageError("found no command") from None
+        raise UsageError("no command was given") from None
     except click.ClickException as error:
         raise usage_error(error) from None
     except (click.Abort, KeyboardInterrupt):
@@ -235,7 +235,7 @@ def _run_command(args: list[str]) -> int:
 def _is_stdout_error(error: OSError) -> bool:
     """Return whether the error came from writing to stdout, and not from a command's own work.
 
-    That is the case if it was raised in click, which writes nothing else, in this module, or in the output module.
+    That is the case if it was raised in this module, in the output module, or in click (which writes only to stdout).
     """
     from raftchaos.cli.views.output import SanitizedStream
 

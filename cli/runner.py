@@ -3,7 +3,7 @@
 Several experiments run one after another by default, so that the faults of one cannot affect the verdict of the next.
 
 A command that merely watches a task leaves it running when it exits, whereas a command that submitted the task and
-waits for it cancels it.
+waits for it cancels the task on exit.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ T = TypeVar("T")
 _CANCEL_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
 _CLEANUP_GRACE_SECONDS: Final = 2.0
-"""The time that cleanup may still take after a second Ctrl-C. Submitting and canceling take less."""
+"""The time that cleanup may still take after a second Ctrl-C. It suffices to submit and cancel a task."""
 _SIGNAL_EXIT_BASE: Final = 128
-"""By shell convention, a command that a signal ended exits with this plus the signal's number."""
+"""By shell convention, a command killed by a signal exits with this base plus the signal's number."""
 _JUNIT_SUFFIX: Final = ".xml"
 """The suffix of the only report format that can hold several experiments."""
 
@@ -60,7 +60,7 @@ def wait_timeout_error(task: str, timeout: float | None, others: Sequence[str] =
 
 def _still_running_hint(task: str, others: Sequence[str]) -> str:
     hint = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
-    return f"{hint}; so do {', '.join(others)}, which were not waited for" if others else hint
+    return f"{hint}; also still running: {', '.join(others)}" if others else hint
 
 
 async def watch_task(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
@@ -233,10 +233,8 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: 
                 if node_outcome.reason == InterruptReason.NODE_FAILED
             }
         if lost_nodes:
-            print_note(
-                f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until its peer starts again, or"
-            )
-            print_note("`raftchaos fault revert --all` there reverts them; all others are reverted")
+            print_note(f"lost: {', '.join(sorted(lost_nodes))}. Faults may be active there until the peer restarts.")
+            print_note("run `raftchaos fault revert --all` there to revert them now; all other faults are reverted")
         else:
             print_note(f"all faults are reverted{success_suffix}")
     except (RaftchaosError, TimeoutError) as error:
@@ -263,8 +261,8 @@ def check_reports(files: Sequence[Path], experiment_count: int) -> None:
         check_report(file)
         if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX:
             raise UsageError(
-                f"found {experiment_count} experiments for the report {file}, which can hold only one",
-                hint="JUnit (.xml) can hold all; `raftchaos report NAME --output FILE` writes others later",
+                f"the report {file} can hold only one experiment, but there are {experiment_count}",
+                hint="use JUnit (.xml), or write other formats afterward with `raftchaos report NAME --output FILE`",
             )
 
 
@@ -352,7 +350,7 @@ async def submit_experiments(
             if submitted_ids and cancel_on_error:
                 await cancel_tasks(client, submitted_ids)
             elif submitted_ids:
-                error.message += f" (submitted before it: {', '.join(submitted_ids)})"
+                error.message += f" (already submitted: {', '.join(submitted_ids)})"
             raise
     return views
 

@@ -43,7 +43,7 @@ _MAX_INSIGHT_ROWS = 50
 _DEFAULT_TREND_SECONDS = 3600.0
 _MAX_FORECAST_ROWS = 24
 _MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
-# These are the suffixes that `--period` accepts, with their seconds.
+# The suffixes that `--period` accepts, with their lengths in seconds.
 _PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
 METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
 
@@ -52,7 +52,7 @@ METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
 @HOURS_OPTION
 @client_options
 def anomalies(hours: float, peers: str, output: str) -> None:
-    """Show the anomalies at a peer: those that no fault explains first, then the worst first.
+    """Show the anomalies at a peer, most severe first. Anomalies that no fault explains precede all others.
 
     \b
     Example:
@@ -96,14 +96,14 @@ def _no_anomalies_message(response: Anomalies, hours: float) -> str:
 @click.command("insights")
 @client_options
 def insights(peers: str, output: str) -> None:
-    """Show what a peer predicts for its metrics, what to do about it, and how accurate it was before.
+    """Show a peer's predictions for its metrics, with recommendations and the accuracy of past predictions.
 
     \b
     Example:
       raftchaos analytics insights
     """
     response = call_peer(peers, lambda client: client.insights())
-    rows = table("node", "metric", "for", "predicted", "95 %", "actual", "error", "recommendation")
+    rows = table("node", "metric", "time", "predicted", "95 %", "actual", "error", "recommendation")
     for insight in response.insights[:_MAX_INSIGHT_ROWS]:
         rows.add_row(
             escape(response.node),
@@ -169,7 +169,7 @@ def impact(task: str, peers: str, output: str) -> None:
         rows.add_row(
             escape(metric_impact.metric), escape(metric_impact.sentence), escape(format_lasting_effect(metric_impact))
         )
-    empty_message = "no requests were recorded during the task, or none before it without a fault"
+    empty_message = "no requests were recorded during the task, or there is no fault-free baseline before it"
     _show_table_or_message(output, response, rows, empty_message)
 
 
@@ -185,7 +185,7 @@ def format_lasting_effect(metric_impact: Impact) -> str:
     high = metric_impact.lasting.high
     if low is None or high is None:
         return f"{estimate} (too little data for an interval)"
-    return f"{estimate} (95 % {low:.3g} to {high:.3g})"
+    return f"{estimate} (95 % CI: {low:.3g} to {high:.3g})"
 
 
 def _show_table_or_message(output: str, response: AnalyticsResponse, rows: TableContent, empty_message: str) -> None:
@@ -249,10 +249,12 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
     end = time.time() if end is None else end
     start = end - _DEFAULT_TREND_SECONDS if start is None else start
     if start >= end:
-        raise UsageError(f"found a time from {start:.0f} to {end:.0f}, expected a start before its end")
+        raise UsageError(f"invalid time range {start:.0f} to {end:.0f}: expected a start before its end")
     response = call_peer(peers, lambda client: client.trend(metric, start, end))
     estimate = response.trend
-    rows = table("direction", "confidence", "an hour", "95 %", "p", "readings", "independent", right=("confidence",))
+    rows = table(
+        "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
+    )
     interval = f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
     rows.add_row(
         estimate.direction,
@@ -300,7 +302,7 @@ def decompose(
     """Split a metric, or a file of `timestamp,value`, into trend, seasons and remainder.
 
     A season needs a series of more than two periods. A name that ends in .csv is a file, and `-` is standard input;
-    these need no peer.
+    neither needs a peer.
 
     \b
     Example:
@@ -337,7 +339,7 @@ def _decompose_file(
         rows = list(itertools.islice(in_range, imputation.MAX_STEPS + 1))
     if len(rows) > imputation.MAX_STEPS:
         raise UsageError(
-            f"{file} has more than {imputation.MAX_STEPS:,} rows", hint="choose a part with --since and --until"
+            f"{file} has more than {imputation.MAX_STEPS:,} rows", hint="select a time range with --since and --until"
         )
     series = imputation.resample([timestamp for timestamp, _ in rows], [value for _, value in rows], step)
     decomposed = decomposition.decompose(series, decomposition.periods_in_steps(periods, series.step))

@@ -31,7 +31,7 @@ def command() -> None:
     help="Maximum number of audit records.",
 )
 @click.option(
-    "--after", metavar="INDEX", type=click.IntRange(0), help="Show records after this Raft index, not the newest."
+    "--after", metavar="INDEX", type=click.IntRange(0), help="Start after this Raft index (default: the newest)."
 )
 @client_options
 def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:

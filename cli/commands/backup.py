@@ -18,7 +18,7 @@ from raftchaos.cli.views.output import escape, show
 def command(file: Path, strong: bool, peers: str, output: str) -> None:
     """Save the state of the cluster to FILE, which must not exist: nodes, tasks, history, halts.
 
-    Without a quorum, it saves the peer's local copy. `raftchaos restore` creates a cluster from it.
+    Without a quorum, the peer's local copy is saved. `raftchaos restore` creates a cluster from the file.
 
     \b
     Example:

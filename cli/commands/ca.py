@@ -20,10 +20,10 @@ def command() -> None:
 
 
 @command.command("show")
-@click.option("--pem", is_flag=True, help="Only the certificates, for curl --cacert and others.")
+@click.option("--pem", is_flag=True, help="Print only the certificates, such as for curl --cacert.")
 @client_options
 def show_authority(pem: bool, peers: str, output: str) -> None:
-    """Show the trusted CAs, and which nodes do not have the newest yet.
+    """Show the trusted CAs, and which nodes have not switched to the newest CA yet.
 
     \b
     Example:
@@ -41,10 +41,10 @@ def show_authority(pem: bool, peers: str, output: str) -> None:
 @command.command("rotate")
 @client_options
 def rotate(peers: str, output: str) -> None:
-    """Replace the CA without downtime: peers trust both, then get new certificates, then forget the old one.
+    """Replace the CA without downtime: peers trust both CAs, get new certificates, then drop the old CA.
 
-    A node that is down delays this until it comes back or is removed; `raftchaos ca show` names it. Create new join
-    tokens afterwards, and log in again on other machines.
+    A node that is down delays the rotation until it comes back or is removed; `raftchaos ca show` lists such nodes.
+    Create new join tokens afterwards, and log in again on other machines.
 
     \b
     Example:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def command(listen: str, no_browser: bool, peers: str) -> None:
     """Serve the console on this machine until Ctrl-C, and open it in a browser.
 
-    The browser needs no token: it may do what this user may do. Its requests go to any reachable peer, so
+    The browser needs no token: it has this user's permissions. Its requests go to any reachable peer, so
     the console outlives the loss of a peer. The link works once, for this user only, and expires after five minutes.
 
     \b
@@ -41,8 +41,8 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
     host = "127.0.0.1" if host == "localhost" else host
     if not is_loopback(host) or ":" in host:
         raise UsageError(
-            f"found --listen {listen}, expected an address such as 127.0.0.1:8080: this console is for its user only",
-            hint="each peer serves the console to others, at https://HOST:7480/ for those who have a token",
+            f"--listen {listen} is not an IPv4 loopback address such as 127.0.0.1:8080; this console is for you only",
+            hint="other users with a token can open the console that each peer serves at https://HOST:7480/",
         )
 
     async def serve(client: Client) -> None:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     metavar="PORT",
     help="Only run the shop on this port, with a peer and its proxies, until Ctrl-C, so you can explore it.",
 )
-@click.option("--fixed", is_flag=True, help="With --shop: the release without the weak spot.")
+@click.option("--fixed", is_flag=True, help="With --shop: run the release that has no weak spot.")
 @click.option(
     "--peer",
     "listen",
@@ -60,7 +60,7 @@ def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
         _serve_shop(port, listen, fixed)
         return 0
     if fixed:
-        raise UsageError("found --fixed without --shop", hint="for example `raftchaos demo --shop 9000 --fixed`")
+        raise UsageError("--fixed requires --shop", hint="for example `raftchaos demo --shop 9000 --fixed`")
     outcome = run_demo()
     show(output, outcome, *outcome_parts(outcome))
     return outcome.exit_code
@@ -102,7 +102,7 @@ def _check_address_is_free(listen: str) -> None:
     hint = f"stop the program that listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
     host, port = parse_address(listen)
     if not is_loopback(host):
-        raise UsageError(f"found {listen} for the peer of the shop, expected an address on loopback", hint=hint)
+        raise UsageError(f"the shop's peer must listen on a loopback address, not {listen}", hint=hint)
     try:
         socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
     except OSError as error:
@@ -112,7 +112,7 @@ def _check_address_is_free(listen: str) -> None:
 
 
 def run_demo() -> DemoOutcome:
-    """Run the demonstration with its progress on stderr, and stop all its processes however it ends."""
+    """Run the demonstration with its progress on stderr. Its processes are always stopped afterward."""
     import asyncio
 
     from raftchaos.demo.demonstration import Demonstration
@@ -152,7 +152,7 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
     ]
     if failover.fault_off_seconds is not None:
         failover_lines.append(
-            f"Its fault was reverted within {failover.fault_off_seconds * 1000:.0f} ms, by its other processes."
+            f"Its fault was reverted within {failover.fault_off_seconds * 1000:.0f} ms, by its surviving processes."
         )
     cleanup = "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
     return [

@@ -32,14 +32,14 @@ _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
     "--config",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Config file of the peer that is to run here; default: a peer without options.",
+    help="Config file of the peer to check for; default: the default settings.",
 )
 @client_options
 def command(config: Path | None, peers: str, output: str) -> int:
-    """Show what a peer needs on this machine, what does not work without it, and how to fix it. Changes nothing.
+    """Check this machine for a peer's requirements, and show what does not work and how to fix it. Changes nothing.
 
-    Checks as the current user; root can do more. Exit code 0: a peer can run here, and those named by --peer
-    respond, even if some faults do not work; 5: something failed.
+    The checks run as the current user; root can inject more faults. Exit code 0: a peer can run here, and the peers
+    named by --peer respond, even if some faults do not work; 5: something failed.
 
     \b
     Examples:
@@ -92,7 +92,7 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
 
     Args:
         address: The peer's API address.
-        required: Whether an unreachable peer is a failure, which it is if the user named it.
+        required: Whether an unreachable peer counts as a failure. This is true for peers that the user named.
         start_command: The command to suggest for starting the peer.
     """
     from raftchaos.client import Client

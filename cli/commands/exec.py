@@ -28,14 +28,14 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
     metavar="FILE",
     multiple=True,
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="CA bundle that the program uses instead of the system's, such as a package's. May be repeated.",
+    help="CA bundle that the program uses instead of the system's, such as one shipped in a package. May be repeated.",
 )
 @peer_option
 def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) -> None:
     """Run a program whose HTTPS calls go through the proxies of the peer on this machine.
 
     This applies to the services of all proxies with `--certificate auto`. Their names resolve to the proxies, whose
-    certificates the program trusts. Its other connections, and other programs, do not change.
+    certificates the program trusts. The program's other connections, and other programs, are not affected.
 
     A proxy without a certificate is also used if it has its own loopback address and the same port as its service. It
     passes TLS through, so the program sees the service's own certificate; connection-level faults still work.
@@ -65,7 +65,7 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
         listen_host = parse_address(proxy.listen)[0]
         if hosts.setdefault(host, listen_host) != listen_host:
             raise UsageError(
-                f"found proxies for {host} at {hosts[host]} and at {listen_host}, expected all at one address",
+                f"the proxies for {host} must share one address, but listen at {hosts[host]} and at {listen_host}",
                 hint=f"remove the proxy {proxy.name}, and add it again at {hosts[host]} with its own port",
             )
     exec_with_overrides(program, hosts, [proxy.own_certificate for proxy in usable_proxies], ca_files)

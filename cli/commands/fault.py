@@ -73,7 +73,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
 
     They are compared with the node's undo journal. "missing" is in the journal but not active, "leftOver" is active but
     not in the journal, "dormant" is a pulse that is off right now. A fault that cannot be read back, such as that of a
-    plug-in, is listed from the journal alone. The exit code is 6 if a fault is left over, else 4 if a node did not
+    plug-in, is listed from the journal alone. The exit code is 6 if a fault is left over, otherwise 4 if a node did not
     respond.
 
     \b
@@ -127,10 +127,10 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
 )
 @click.option("--environment", metavar="NAME", help="The environment of the nodes, if their peers have one.")
 @click.option(
-    "--duration", type=duration_seconds, metavar="TIME", help="How long it lasts, such as 90s or 5m; default 60s."
+    "--duration", type=duration_seconds, metavar="TIME", help="Duration of the fault, such as 90s or 5m; default 60s."
 )
 @click.option("--wait", is_flag=True, help="Follow the task until it ends; the exit code is its outcome.")
-@click.option("--dry-run", is_flag=True, help="Only show what it would touch.")
+@click.option("--dry-run", is_flag=True, help="Only show what the fault would affect.")
 @client_options
 def inject(
     type_: str,
@@ -193,8 +193,8 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 
     With --all, revert every fault that a peer of this machine left behind. This needs no cluster and no peer: it
-    carries out the undo journal in the data directory, as the reaper or the next start of the peer would. Safe to
-    repeat. The runs of a running peer end as interrupted.
+    carries out the undo journal in the data directory, as the peer's watchdog process or the next start of the peer
+    would. Safe to repeat. The runs of a running peer end as interrupted.
 
     \b
     Examples:
@@ -211,7 +211,7 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
         )
         show(output, view, f"{escape(view.id)} is {escape(view.status)}")
     else:
-        raise UsageError("found nothing to revert", hint="give the ID of a task or run, or --all")
+        raise UsageError("expected either an ID or --all", hint="give the ID of a task or run, or --all")
 
 
 def _revert_offline(data_dir: Path | None, output: str) -> None:
@@ -237,7 +237,7 @@ async def _only_node(client: Client) -> tuple[str, ...]:
     """Return the name of the cluster's only node. Raises `UsageError` unless there is exactly one."""
     names = [node.name for node in await client.nodes()]
     if len(names) != 1:
-        raise UsageError(f"found no --node, expected one or more of {', '.join(names)}")
+        raise UsageError(f"--node is required; choose one or more of {', '.join(names)}")
     return tuple(names)
 
 
@@ -312,6 +312,8 @@ def _parse_parameters(settings: tuple[str, ...]) -> Json:
         for key in parent_keys:
             mapping = mapping.setdefault(key, {})
             if not isinstance(mapping, dict):
-                raise UsageError(f"found --set {setting!r} after a value for {key}", hint="give only one of the two")
+                raise UsageError(
+                    f"--set {setting!r} conflicts with an earlier value for {key}", hint="give only one of the two"
+                )
         mapping[name] = parse_value(text)
     return parameters

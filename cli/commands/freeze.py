@@ -24,9 +24,9 @@ def command() -> None:
 
 
 @command.command("add")
-@click.option("--from", "begin", type=LOCAL_TIME, metavar="TIME", help="When it begins, in local time; default: now.")
+@click.option("--from", "begin", type=LOCAL_TIME, metavar="TIME", help="Start, in local time; default: now.")
 @click.option(
-    "--to", "end", type=LOCAL_TIME, metavar="TIME", required=True, help="When it ends, such as 2027-01-02T08:00."
+    "--to", "end", type=LOCAL_TIME, metavar="TIME", required=True, help="End, in local time, such as 2027-01-02T08:00."
 )
 @click.option("--reason", default="", help="The reason, which is shown to anyone who submits an experiment.")
 @client_options

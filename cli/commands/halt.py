@@ -32,9 +32,9 @@ def command(reason: str, peers: str, output: str) -> None:
         raise
     notified_peers = ", ".join(response.told)
     log_status = (
-        "it is in the log, so every peer obeys it"
+        "the halt is in the log, so every peer obeys it"
         if response.logged
-        else "[yellow]there is no quorum: it will be in the log as soon as there is one[/]"
+        else "[yellow]there is no quorum: the halt will be logged as soon as the quorum is back[/]"
     )
     headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
     show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")

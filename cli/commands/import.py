@@ -28,7 +28,7 @@ _EXIT_INCOMPLETE: Final = 4
     help="yaml: only the documents; json: also what was not translated.",
 )
 def command(files: tuple[Path, ...], output: str) -> None:
-    """Print the experiments of other tools as documents of raftchaos.
+    """Convert the experiments of other tools to raftchaos documents, and print them.
 
     FILES are resources of Chaos Mesh, orchestrations of mockforge.io, or configurations of toxiproxy. What cannot be
     carried over is listed on standard error, with its line and the nearest equivalent; the exit code is then 4.

@@ -34,10 +34,10 @@ _EXPERIMENT_HEADER: Final = """\
 # {question} Run it: raftchaos run {file} --wait
 """
 _OUTAGE_COMMENT: Final = """\
-# If it cannot continue, check only whether it recovers by itself: add `during: [before, after]` to the probe.
+# If your service cannot work during this outage, test only its recovery: add `during: [before, after]` to the probe.
 """
 _EXPLORATION_COMMENT: Final = """\
-# Your service must pass the header `baggage` on to its dependencies. --dry-run in place of --wait says whether it does.
+# Your service must pass the header `baggage` on to its dependencies. To check that, use --dry-run instead of --wait.
 """
 
 
@@ -50,7 +50,7 @@ _EXPLORATION_COMMENT: Final = """\
     "--depends-on",
     metavar="[NAME=]HOST:PORT",
     multiple=True,
-    help="What the service depends on, also https://HOST; repeatable.",
+    help="A dependency of the service; may also be https://HOST. Repeatable.",
 )
 @click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in milliseconds.")
 @click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")
@@ -62,7 +62,7 @@ _EXPLORATION_COMMENT: Final = """\
 @click.option(
     "--weak-spots",
     is_flag=True,
-    help="Also write a search for weak spots, and a proxy in front of your service for it.",
+    help="Also write a search for weak spots, and add the proxy that it needs in front of your service.",
 )
 @output_option
 def command(
@@ -124,8 +124,8 @@ def command(
     texts = {file: _experiment_text(file, document) for file, document in files.items()}
     problems = _validate_and_probe(texts, peer.proxies)
     problems += [
-        f"{proxy.upstream} is {clusters[proxy.upstream]}, which announces the addresses of its servers: these get "
-        f"proxies at {proxy.cluster}, so that clients stay behind them; `cluster` in {config} says so"
+        f"{proxy.upstream} is {clusters[proxy.upstream]}, which announces the addresses of its servers: they get "
+        f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config}"
         for proxy in peer.proxies
         if proxy.cluster and proxy.upstream in clusters
     ]
@@ -178,7 +178,7 @@ def _check_overwrite(files: Iterable[Path], force: bool) -> None:
     existing = [str(file) for file in files if file.exists()]
     if existing and not force:
         raise Conflict(
-            f"found {', '.join(existing)}, which `init` would replace",
+            f"`init` would overwrite {', '.join(existing)}",
             hint=RunCommand("name another folder, or replace them", "raftchaos init --force"),
         )
 
@@ -190,7 +190,7 @@ def _write_files(texts: Mapping[Path, str]) -> None:
 
 
 def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: PlannedPeer, search_command: str) -> None:
-    """Print the written files and the next steps. `search_command` adds an exploration, or is empty."""
+    """Print the written files and the next steps. A nonempty `search_command` is suggested as an extra."""
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
     manual_reason = manual_start_reason(settings, peer.settings)

@@ -62,7 +62,7 @@ def command(
     peer_addresses = require_addresses(peers)
     if certificate is not None and ca is None:
         raise UsageError(
-            "found --certificate without --ca", hint="`raftchaos ca show --pem` on a peer's machine prints it"
+            "--certificate requires --ca", hint="`raftchaos ca show --pem` on a peer's machine prints the CA"
         )
     certificate_path = certificate.absolute() if certificate is not None else None
     token = _read_token(token_file) if certificate_path is None else ""
@@ -94,8 +94,8 @@ def _read_token(file: Path | None) -> str:
     token = token or ("" if sys.stdin is None else sys.stdin.readline().strip())
     if not token:
         raise UsageError(
-            "found no token",
+            "no token was given",
             hint=f"pass --token-file FILE, set {TOKEN_VARIABLE}, or pipe it in; `raftchaos token create NAME` on a "
-            "peer's machine makes one",
+            "peer's machine creates one",
         )
     return token

@@ -16,8 +16,8 @@ from raftchaos.errors import UsageError
 def command(allow_run: bool, peers: str) -> None:
     """Serve the Model Context Protocol on stdin and stdout, until stdin is closed.
 
-    An MCP client can list, explain, validate, preview and watch, as the user who is logged in here. It
-    needs the extra `raftchaos[mcp]`.
+    An MCP client can list, explain, validate, preview and watch experiments, as the user who is logged in here. This
+    command needs the extra `raftchaos[mcp]`.
 
     \b
     Examples:

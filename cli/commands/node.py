@@ -41,10 +41,10 @@ NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_n
 def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed: bool, output: str) -> None:
     """Create a new cluster from one survivor, when the majority of the voters is lost for good.
 
-    Runs on the survivor's machine with its peer stopped, on the data directory. Choose the survivor with the highest
-    `lastTerm` in `raftchaos status -o json`, and among equals the highest `lastIndex`. Copy its data directory first.
-    The new cluster has a new id, so old members are refused. Empty their data directories before they start again, or
-    they continue as the old cluster.
+    Stop the survivor's peer and run this on its machine; it rewrites the data directory. Choose the survivor with the
+    highest `lastTerm` in `raftchaos status -o json`, and among equals the highest `lastIndex`. Copy its data directory
+    first. The new cluster has a new id, so old members are refused. Empty their data directories before they start
+    again, or they continue as the old cluster.
 
     \b
     Example:
@@ -85,9 +85,9 @@ def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
     other_members = ", ".join(sorted(set(state.members) - {name})) or "no other members"
     click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)
     click.echo(
-        f"Its log ends with entry {state.last_index} of term {state.last_term}; it knows that those up to "
-        f"{state.commit_index} are committed. Later ones are kept, although it is unknown whether they were. Whatever "
-        "the others committed and this log lacks is lost for good, even if it was confirmed.",
+        f"Its log ends with entry {state.last_index} of term {state.last_term}; entries up to "
+        f"{state.commit_index} are known to be committed. Later entries are kept, but may not have been committed. "
+        "Committed entries that are missing from this log are lost for good, even if they were confirmed.",
         err=True,
     )
     try:
@@ -142,7 +142,7 @@ def show_(name: str, peers: str, output: str) -> None:
 @command.command("drain")
 @NODE_ARGUMENT
 @click.option("--undo", is_flag=True, help="Allow new runs again.")
-@click.option("--wait", is_flag=True, help="Return when its last run has ended, so that its peer can be stopped.")
+@click.option("--wait", is_flag=True, help="Wait until the node has no runs, so that its peer can be stopped.")
 @client_options
 def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
     """Stop giving the node NAME new runs; its current runs continue.
@@ -153,7 +153,7 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
       raftchaos node drain node-2 --undo
     """
     if undo and wait:
-        raise UsageError("found --undo and --wait, expected one of them")
+        raise UsageError("--undo and --wait cannot be used together")
 
     async def request(client: Client) -> NodeView:
         if undo:

@@ -55,18 +55,20 @@ def crds_command() -> None:
     "protected",
     multiple=True,
     metavar="NAMESPACE",
-    help="Start nothing from this namespace, "
-    "and leave its pods alone, as those of Kubernetes itself; may be given several times.",
+    help="Treat this namespace like a Kubernetes system namespace: "
+    "start no experiment from it, and never target its pods; may be given several times.",
 )
-@click.option("--max-nodes", type=click.IntRange(1), help="No experiment may have faults on more nodes at once.")
-@click.option("--max-pods", type=click.IntRange(1), help="No experiment may have faults in more pods at once.")
-@click.option("--kubernetes", "url", default="", metavar="URL", help="The API server; default: that of this pod.")
+@click.option("--max-nodes", type=click.IntRange(1), help="Maximum number of nodes that an experiment affects at once.")
+@click.option("--max-pods", type=click.IntRange(1), help="Maximum number of pods that an experiment affects at once.")
+@click.option(
+    "--kubernetes", "url", default="", metavar="URL", help="Kubernetes API server; default: the in-cluster address."
+)
 @click.option(
     "--service-account",
     "account",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Folder with the service account's token and ca.crt; default: that of this pod.",
+    help="Folder with the service account's token and ca.crt; default: this pod's service account.",
 )
 @click.option("--log-format", type=click.Choice(["console", "json"]), default="console", help="Log format.")
 @peer_option
@@ -84,8 +86,8 @@ def run_command(
 ) -> None:
     """Run experiments that are applied to Kubernetes, until Ctrl-C or SIGTERM.
 
-    It may be stopped at any moment: experiments continue without it, and it follows them again afterwards. Only one
-    operator per namespace is active. RAFTCHAOS_TOKEN has the token for the cluster of peers.
+    The operator may be stopped at any moment: experiments continue, and it tracks them again after a restart. Only one
+    operator per namespace is active. The token for the raftchaos cluster is read from RAFTCHAOS_TOKEN.
 
     \b
     Examples:

@@ -25,7 +25,9 @@ from raftchaos.config import (
     metavar="HOST:PORT",
     help="Address for toxiproxy's API; default: off. Loopback only, because its clients cannot authenticate.",
 )
-@click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: the host of --listen.")
+@click.option(
+    "--advertise", metavar="HOST", help="Host at which other peers reach this one; default: the host of --listen."
+)
 @click.option(
     "--data-dir",
     metavar="DIR",
@@ -74,7 +76,9 @@ from raftchaos.config import (
     type=click.Path(),
     help="Certificate from your own CA, with --tls-key and --tls-ca; the cluster then creates none.",
 )
-@click.option("--tls-key", metavar="FILE", type=click.Path(), help="Its key; must be readable only by the peer's user.")
+@click.option(
+    "--tls-key", metavar="FILE", type=click.Path(), help="Key of --tls-cert; must be readable only by the peer's user."
+)
 @click.option("--tls-ca", metavar="FILE", type=click.Path(), help="The CA; it must be used for this cluster only.")
 @click.option(
     "--metrics-allow",
@@ -91,9 +95,9 @@ from raftchaos.config import (
     "--config",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="YAML with the names of these flags and `proxies: [{name, listen, upstream}]`, `notifiers`; flags override.",
+    help="YAML file with these options, `proxies: [{name, listen, upstream}]` and `notifiers`; flags override it.",
 )
-@click.option("--for-run", is_flag=True, hidden=True, help="`raftchaos run` starts it, and submits at once.")
+@click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
 def command(config: Path | None, for_run: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 

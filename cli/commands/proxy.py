@@ -15,7 +15,7 @@ from raftchaos.cli.views.output import escape, show, table
 
 @click.group("proxy", cls=CommandGroup)
 def command() -> None:
-    """List, add and remove the proxies of a peer: the first that --peer names."""
+    """List, add and remove the proxies of the first peer that --peer names."""
 
 
 @command.command("list")
@@ -56,9 +56,14 @@ def list_(peers: str, output: str) -> None:
     "--certificate",
     default="",
     metavar="FILE|auto",
-    help="Terminate TLS with this chain (PEM, on the peer's machine); auto: with one for `raftchaos exec`.",
+    help="Terminate TLS with this chain (PEM, on the peer's machine); auto generates one for `raftchaos exec`.",
 )
-@click.option("--key", default="", metavar="FILE", help="Its key (PEM, on the peer's machine, readable by it alone).")
+@click.option(
+    "--key",
+    default="",
+    metavar="FILE",
+    help="Key of --certificate (PEM, on the peer's machine, readable only by the peer).",
+)
 @click.option("--ca", default="", metavar="FILE", help="CAs of an https:// service, instead of the system's.")
 @click.option(
     "--client-certificate", default="", metavar="FILE", help="Client certificate and key (PEM) for an https:// service."
@@ -83,8 +88,8 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     TLS, so that HTTP and gRPC faults work. It connects to UPSTREAM without TLS, except to an https:// service, whose
     certificate it verifies; clients then speak plain HTTP to the proxy. Renewed files are used for new connections.
 
-    With --cluster clients learn the addresses of proxies in place of those of the servers: NAME-1, NAME-2 and so on. A
-    fault on NAME hits all of them, one on NAME-2 a single server.
+    With --cluster, each server gets its own proxy (NAME-1, NAME-2 and so on), whose address is announced to clients. A
+    fault on NAME affects all servers; a fault on NAME-2 affects only one.
 
     \b
     Examples:
@@ -125,10 +130,10 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     help="CAs that the pod trusts besides the public ones (PEM). May be repeated.",
 )
 def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None:
-    """As an init container: let faults read and change the HTTPS calls of this pod to HOST.
+    """Let faults read and change this pod's HTTPS calls to HOST. Run this as an init container.
 
-    Makes a certificate for each host, which only this pod trusts. The folder `trusted` of the volume gets them with the
-    public CAs, for the application. Needs no privileges and no peer.
+    Creates a certificate for each host, which only this pod trusts. These certificates and the public CAs are written
+    to the folder `trusted` of the volume, for the application to use. Needs no privileges and no peer.
 
     \b
     Example:
@@ -157,7 +162,7 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
 @click.argument("name", shell_complete=complete_proxy)
 @client_options
 def remove(name: str, peers: str, output: str) -> None:
-    """Remove the proxy NAME, with those of its cluster. Refused while it has an active fault.
+    """Remove the proxy NAME, and any proxies that --cluster created for it. Refused while it has an active fault.
 
     \b
     Example:

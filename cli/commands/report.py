@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     "--format",
     "report_format",
     type=click.Choice(list(FORMATS)),
-    help="Default: from the name of the file; markdown without one.",
+    help="Report format; default: from the file extension, or markdown on stdout.",
 )
 @click.option(
     "--output",
@@ -34,14 +34,14 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path),
     multiple=True,
     metavar="FILE",
-    help="The file; default: stdout. Repeatable.",
+    help="File to write; default: stdout. Repeatable.",
 )
 @click.option(
     "--experiment",
     "weak_spot_number",
     type=click.IntRange(min=1),
     metavar="N",
-    help="In place of the report: an experiment that reproduces weak spot N of a search, on stdout.",
+    help="Instead of the report, print an experiment that reproduces weak spot N of a search.",
 )
 @peer_option
 def command(
@@ -57,7 +57,7 @@ def command(
     """
     if weak_spot_number is not None:
         if report_format or files:
-            raise UsageError("found --experiment with --format or --output", hint="save it with `> FILE.yaml`")
+            raise UsageError("--experiment cannot be used with --format or --output", hint="save it with `> FILE.yaml`")
         _print_regression_experiment(
             call_peer(peers, lambda client: with_task_id(client, task, partial(client.report, so_far=True))),
             weak_spot_number,

@@ -29,13 +29,13 @@ from raftchaos.files import absolute_path
     show_default=True,
     help="The --raft-listen that the peer will be started with.",
 )
-@click.option("--advertise", metavar="HOST", help="Host at which others reach it; default: its listen host.")
+@click.option("--advertise", metavar="HOST", help="Host at which other peers reach this one; default: its listen host.")
 @output_option
 def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, advertise: str | None, output: str) -> None:
     """Create a new cluster of one peer in an empty folder, from the state that `raftchaos backup` saved in FILE.
 
-    Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), unfinished tasks end as
-    halted. History and halts in force are kept. Start no peer of the old cluster again.
+    Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), and unfinished tasks end
+    as halted. The history and active halts are kept. Do not restart any peer of the old cluster.
 
     \b
     Example:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from raftchaos.model.loader import Document
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
-"""Exit codes from best to worst: passed, no verdict, failed, not reverted. The worst of several tasks counts."""
+"""Exit codes from best to worst: passed, no verdict, failed, not reverted. With several tasks, the worst wins."""
 
 
 @click.command("run")
@@ -45,7 +45,7 @@ EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Only show which nodes and runs would be touched. A search for weak "
+    help="Only show which nodes and runs would be affected. A search for weak "
     "spots also observes traffic for up to a minute, with its load and without any fault.",
 )
 @client_options
@@ -61,10 +61,10 @@ def command(
     peers: str,
     output: str,
 ) -> int:
-    """Check the FILEs and submit every experiment in them. Those with a `schedule` run at the scheduled times.
+    """Check the FILEs and submit every experiment in them. An experiment with a `schedule` runs at its scheduled times.
 
-    A FILE may be a folder: all experiments in it. Several run one after another, which needs no --wait, and end in one
-    table; the exit code is that of the worst verdict.
+    A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
+    implies --wait, and are summarized in one table; the exit code is that of the worst verdict.
 
     With --wait the experiments end with this command: after Ctrl-C, SIGTERM or --timeout they are cancelled, and all
     their faults are reverted when it returns.
@@ -80,7 +80,7 @@ def command(
     documents = read_documents(files, settings)
     experiments = experiments_of(documents)
     if not experiments:
-        raise UsageError("found no ChaosOrchestration in the files, so there is nothing to run")
+        raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(experiments) - len(scheduled))
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""

@@ -40,7 +40,7 @@ def _complete_name(context: click.Context, parameter: click.Parameter, prefix: s
 @click.argument("name", shell_complete=_complete_name)
 @output_option
 def show_scenario(name: str, output: str) -> None:
-    """Print the scenario NAME, to run it or to start from it.
+    """Print the scenario NAME, to run it or to adapt it.
 
     \b
     Examples:

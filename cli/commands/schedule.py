@@ -37,7 +37,7 @@ def command() -> None:
 @command.command("list")
 @client_options
 def list_(peers: str, output: str) -> None:
-    """List the schedules with their next and their last time.
+    """List the schedules with their next and their most recent start time.
 
     \b
     Example:
@@ -62,7 +62,7 @@ def list_(peers: str, output: str) -> None:
 @SCHEDULE_ARGUMENT
 @client_options
 def show_(name: str, peers: str, output: str) -> None:
-    """Show the schedule NAME: its next times, in the time zone of this machine, and the outcome of the last ones.
+    """Show the schedule NAME: its next start times, in this machine's time zone, and its recent outcomes.
 
     \b
     Example:
@@ -90,7 +90,7 @@ def suspend(name: str, peers: str, output: str) -> None:
 @SCHEDULE_ARGUMENT
 @client_options
 def resume(name: str, peers: str, output: str) -> None:
-    """Resume the schedule NAME. Missed runs are not made up for.
+    """Resume the schedule NAME. Runs that were missed while it was suspended are skipped.
 
     \b
     Example:

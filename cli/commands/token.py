@@ -36,7 +36,7 @@ def command() -> None:
     type=click.Choice(["viewer", "operator", "admin"]),
     default="viewer",
     show_default=True,
-    help="What its holder may do: read, also run experiments, or everything.",
+    help="A viewer can read, an operator can also run experiments, and an admin can do everything.",
 )
 @click.option("--join", is_flag=True, help="Create a token for joining peers, instead of one for a caller.")
 @click.option("--single", is_flag=True, help="With --join: valid for one peer only.")
@@ -45,7 +45,7 @@ def command() -> None:
     "lifetime",
     type=duration_seconds,
     metavar="TIME",
-    help="How long it is valid, such as 30m, 12h or 90d; default 90d, for a join token 1h.",
+    help="Lifetime, such as 30m, 12h or 90d; default: 90d, or 1h for a join token.",
 )
 @click.option(
     "--certificate",
@@ -74,12 +74,12 @@ def create(
     if single and not join:
         raise UsageError("--single applies only to join tokens", hint="use `--join --single` without a NAME")
     if join and name is not None:
-        raise UsageError("found both a NAME and --join", hint="give only one of them")
+        raise UsageError("NAME and --join cannot be used together", hint="give only one of them")
     if not join and name is None:
-        raise UsageError("found neither a NAME nor --join", hint="give one of them")
+        raise UsageError("either NAME or --join is required", hint="give one of them")
     if certificate is not None:
         if name is None:
-            raise UsageError("found --certificate and --join, expected one of them")
+            raise UsageError("--certificate and --join cannot be used together")
         _create_certificate(name, role, lifetime, certificate, peers, output)
         return
 

@@ -16,10 +16,10 @@ from raftchaos.cli.views.output import escape, show
 @SET_OPTION
 @output_option
 def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> None:
-    """Check FILES without a cluster: every problem at once, each with its line.
+    """Check FILES without a cluster, and list every problem with its line number.
 
-    Steps may use the scenarios of any of the files. `-` reads standard input. It is safe for untrusted files: they
-    cannot read the environment, so `fromEnvironment` takes its default or the value of --set.
+    Steps may use the scenarios of any of the files. `-` reads standard input. This command is safe for untrusted files:
+    they cannot read the environment, so `fromEnvironment` takes its default or the value of --set.
 
     \b
     Example:

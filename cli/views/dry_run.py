@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from raftchaos.model.loader import Document
 
 ANY_NODE = "*"
-"""The node name of a run that goes to the first node that asks for it."""
+"""The placeholder node of a run that is assigned to whichever node claims it first."""
 _OBSERVATION_TIMEOUT_SECONDS = 150.0  # An observation ends long before this, unless other tasks hold its proxies.
 
 
@@ -42,7 +42,7 @@ async def observe_traffic(
         if not preview.asked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
             requirement = "an approval" if preview.asked else "the role operator"
             print_note(
-                f"note: {document.name} does not observe the traffic: that takes a task, which needs {requirement}"
+                f"note: {document.name} cannot observe the traffic: observing runs as a task, which needs {requirement}"
             )
             continue
         with_load = ", with its load" if preview.load else ""

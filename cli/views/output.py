@@ -411,7 +411,7 @@ def format_age(wall_ms: int | float | None, now_ms: float) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """Format a duration in the largest unit of which it has at least two: seconds, minutes, hours or days."""
+    """Format a duration in seconds, minutes, hours or days, using the largest unit that fits at least twice."""
     for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
         if seconds < limit:
             return f"{seconds / size:.0f} {unit}"

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 BAR_WIDTH = 24
 RESERVED_LINES = 5
-"""Screen lines that runs cannot use: the task, what it waits for, the hidden runs, the command, and a spare."""
+"""Screen lines reserved for the task, its current activity, the count of hidden runs, the command, and a margin."""
 MIN_RUN_LINES = 5
 SEARCH_INTERVAL_SECONDS = 15
 """The time between two lines about the progress of an exploration."""
@@ -105,7 +105,7 @@ class LineDisplay:
                 self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
         if (search_progress := self._search.update(view)) and view.findings:
             _, line = search_progress
-            # The first requests count as a change, or the last line would still say that the search waits for them.
+            # The first request forces a new line. Otherwise the display would still say "waiting for requests".
             self._print_if_changed(
                 "search", f"{view.findings.seconds // SEARCH_INTERVAL_SECONDS} {view.findings.requests > 0}", line
             )

@@ -55,7 +55,7 @@ def task_exit_code(view: TaskView) -> int:
 
 
 def current_activity(view: TaskRow) -> str:
-    """Describe what an unfinished task is waiting for, and why it is ending if it is."""
+    """Describe what an unfinished task is waiting for and, if the task is ending, the reason."""
     return "; ".join(filter(None, (explain_task(view), _WAITING_DESCRIPTIONS.get(view.status))))
 
 
@@ -150,7 +150,7 @@ def mode_suffix(view: TaskView | PreviewAnswer) -> str:
 def _service_parts(view: TaskView) -> list[RenderableType]:
     """Return the results of the probes and assertions, and the traffic through the proxies.
 
-    An observed task has no probes, and its verdict already describes the traffic.
+    A task with the verdict `observed` has no probes, and its verdict already describes the traffic.
     """
     if view.service is None or view.verdict == Verdict.OBSERVED:
         return []

@@ -77,8 +77,8 @@ def check_same_origin(request: web.Request, hosts: Set[str]) -> None:
     host = _host_of(f"//{request.headers.get('Host', '')}")
     if not (host in hosts or host == "localhost" or _is_address(host)):
         raise Forbidden(
-            f"found the header Host: {host[:_MAX_QUOTED_HOST_CHARS]!r}, which is not a name of this peer",
-            hint="call it by its address, or name this host with --advertise",
+            f"the Host header {host[:_MAX_QUOTED_HOST_CHARS]!r} is not a name of this peer",
+            hint="connect to the peer's IP address, or name this host with --advertise",
         )
     origin = request.headers.get("Origin")
     if origin is not None and _netloc_of(origin) != request.headers.get("Host", "").lower():
@@ -164,7 +164,7 @@ class Guard:
         credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
         _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
         if uid not in (0, os.geteuid()):
-            raise Forbidden(f"the socket is for the user {os.geteuid()}, found {uid}")
+            raise Forbidden(f"this socket belongs to the user with uid {os.geteuid()}, but the caller has uid {uid}")
         try:
             name = pwd.getpwuid(uid).pw_name
         except KeyError:
@@ -215,7 +215,7 @@ class Guard:
         """Count a failed authentication and raise `error`, or TooManyFailures if the address is over its limit."""
         if self._failures.record(address, self._clock.boot()) >= _MAX_FAILURES_PER_MINUTE:
             raise TooManyFailures(
-                f"found more than {_MAX_FAILURES_PER_MINUTE} requests from {address} without valid credentials"
+                f"{address} has sent more than {_MAX_FAILURES_PER_MINUTE} requests without valid credentials"
             )
         raise error
 
@@ -230,8 +230,8 @@ class Guard:
 def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     """Return whether the request bypasses the fair queue.
 
-    Operators do, since they could halt the whole cluster anyway. Reads by other peers do not, because a peer reads on
-    behalf of its own callers, who may have sent their request to every peer.
+    Operators bypass it, since they could halt the whole cluster anyway. Reads by other peers are queued, because a peer
+    reads on behalf of its own callers, who may have sent their request to every peer.
     """
     return caller.allows(Role.OPERATOR) and not (caller.way == CERTIFICATE and request.method == "GET")
 

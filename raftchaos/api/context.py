@@ -45,7 +45,7 @@ class Context:
 
     @property
     def write_envelope(self) -> EnvelopeFields:
-        """The envelope for the response to a write: the applied index, which includes that write."""
+        """The metadata for the response to a write: the applied Raft index, which already covers that write."""
         return {"index": self.services.applied_index}
 
     def now_ms(self) -> int:

@@ -52,8 +52,8 @@ class EventFeed:
         """Yield events until the feed is closed, and an `EventGap` for each range that the log no longer has.
 
         Args:
-            after: The position after which to start, or None for new events only. This peer need not have reached it
-                yet.
+            after: The id of the event after which to start, or None for new events only. This peer may not have
+                received that event yet.
         """
         position = EventId(*self._log.last_position) if after is None else after
         while not self._closed:

@@ -34,7 +34,7 @@ def forward_to_node(handler: RouteHandler) -> RouteHandler:
         if node not in services.state.nodes:
             raise node_not_found(node)
         if _FORWARDED_PARAMETER in request.query:
-            raise Unreachable(f"the address of {node} leads to {services.name}", hint="start its peer with --advertise")
+            raise Unreachable(f"the address of {node} leads to {services.name}", hint=f"start {node} with --advertise")
         return web.json_response(body=await services.peers.forward(node, request.method, target, body))
 
     return handle_or_forward

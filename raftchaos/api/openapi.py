@@ -40,7 +40,7 @@ def document(routes: Iterable[Route]) -> Json:
             "title": "raftchaos",
             "version": VERSION,
             "description": "Any peer serves any request: writes go to the leader, reads are local and report "
-            "the index that they show.",
+            "the Raft index of their data.",
         },
         "paths": paths,
         "components": {"schemas": schemas},
@@ -58,9 +58,9 @@ def _operation(route: Route, schema_by_type: Mapping[Any, Json]) -> Json:
         "x-role": str(route.role),
         "parameters": _parameters(route),
         "responses": {
-            "2XX": {"description": "done", "content": {route.media_type: {"schema": response_schema}}},
+            "2XX": {"description": "success", "content": {route.media_type: {"schema": response_schema}}},
             "default": {
-                "description": "why not",
+                "description": "error",
                 "content": {PROBLEM_MEDIA_TYPE: {"schema": {"$ref": SCHEMA_REFERENCE.format(name="Problem")}}},
             },
         },
@@ -100,11 +100,11 @@ def _problem_schema() -> Json:
             "code": {"type": "string", "enum": sorted(error_classes_by_code())},
             "hintDetails": {
                 "type": "object",
-                "description": "The code and the facts of the hint; absent if the hint is fixed advice.",
+                "description": "The hint in machine-readable form; absent if the hint is static text.",
                 "required": ["code"],
                 "properties": {"code": {"type": "string", "enum": sorted(HINT_CLASSES)}},
             },
             "details": {"type": "object"},
-            "definite": {"type": "boolean", "description": "true: it certainly did not happen"},
+            "definite": {"type": "boolean", "description": "true if the request certainly had no effect"},
         },
     }

@@ -73,8 +73,8 @@ def wants_linearizable_read(request: web.Request) -> bool:
 
 def _invalid_json_error(error: Exception) -> UsageError:
     return UsageError(
-        f"found a body that is not JSON: {error}"[:200],
-        hint="send UTF-8, whole characters (no half of a surrogate pair) and numbers that a computer can hold",
+        f"the body is not JSON: {error}"[:200],
+        hint="send valid UTF-8, without unpaired surrogates or out-of-range numbers",
     )
 
 
@@ -91,11 +91,11 @@ def _invalid_body_error(
     fields = {field.encode_name: field for field in msgspec.structs.fields(body_type)}
     for key in body:
         if key not in fields:
-            return UsageError(f"found the unknown field {key[:60]!r} in the body", hint=spelling_hint(key, fields))
+            return UsageError(f"the body has the unknown field {key[:60]!r}", hint=spelling_hint(key, fields))
     for key, field in fields.items():
         if key not in body:
             if field.required:
-                return UsageError(f"found no field {key!r} in the body, it is required")
+                return UsageError(f"the body lacks the required field {key!r}")
             continue
         try:
             msgspec.convert(body[key], field.type)
@@ -103,7 +103,7 @@ def _invalid_body_error(
             return UsageError(
                 f"found {format_value(body[key])} in the field {key!r}, expected {_type_description(field.type)}"
             )
-    return UsageError(f"found a duplicate field in the body: {validation_error}")
+    return UsageError(f"the body has a duplicate field: {validation_error}")
 
 
 def _type_description(field_type: Any) -> str:

@@ -39,15 +39,15 @@ PREFIX: Final = "/api/v1"
 
 _CONSISTENCY_QUERY: Final = {
     "consistency": "`strong` waits for everything that was committed before the request; 503 without a majority",
-    "atLeast": "an index that the caller has seen; waits up to a second for it",
+    "atLeast": "a Raft index that the caller has seen; the peer waits up to a second to reach it",
 }
-_LIMIT_QUERY: Final = {"limit": f"at most this many, 1 to {limits.MAX_PAGE_SIZE}"}
-_PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task of the page before", **_CONSISTENCY_QUERY}
-_EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "an event id, or an index"}
-_AUDIT_QUERY: Final = {**_LIMIT_QUERY, "after": "a Raft index"}
-_NODE_QUERY: Final = {"node": "the node; default: that of this peer"}
+_LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
+_PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
+_EVENTS_QUERY: Final = {"task": "only the events of this task", "after": "start after this event id or Raft index"}
+_AUDIT_QUERY: Final = {**_LIMIT_QUERY, "after": "start after this Raft index"}
+_NODE_QUERY: Final = {"node": "the node to query; default: this peer's node"}
 _SINCE_QUERY: Final = {
-    "since": "those that were open then or later, seconds since 1970-01-01 UTC; default: the last hour",
+    "since": "only anomalies open at or after this time, in seconds since 1970-01-01 UTC; default: an hour ago",
     **_NODE_QUERY,
 }
 _RANGE_QUERY: Final = {
@@ -57,22 +57,22 @@ _RANGE_QUERY: Final = {
 }
 _SERIES_QUERY: Final = {
     **_RANGE_QUERY,
-    "stepSeconds": "the interval between readings; default: the finest that is kept for that time",
+    "stepSeconds": "the interval between readings; default: the finest resolution stored for the range",
 }
 _DECOMPOSITION_QUERY: Final = {
     **_RANGE_QUERY,
     "start": "seconds since 1970-01-01 UTC; default: a week before the end",
-    "stepSeconds": "the interval between readings; default: a minute, or the finest that is kept for that time",
+    "stepSeconds": "the interval between readings; default: a minute, or the finest resolution stored for the range",
     "periodSeconds": "the lengths of the seasons, separated by commas; default: detected automatically",
 }
 _HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_NODE_QUERY}
 _REPORT_QUERY: Final = {
-    "soFar": "true: also of a running task, the last quarter of an hour until now",
+    "soFar": "true: also report on a running task, covering its last 15 minutes",
     **_CONSISTENCY_QUERY,
 }
 _RECORD_QUERY: Final = {
     "asked": "true: include the task's entries in the replicated log",
-    "until": "of a running task: what was seen until then, milliseconds since 1970-01-01 UTC",
+    "until": "for a running task: include data up to this time, in milliseconds since 1970-01-01 UTC",
     **_CONSISTENCY_QUERY,
 }
 

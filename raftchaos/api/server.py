@@ -96,6 +96,6 @@ def listen_error(address: str, service: str, option: str, error: OSError) -> Hos
     reason = _LISTEN_ERROR_REASONS.get(error.errno or 0) or error.strerror or str(error)
     return HostEnvironmentError(
         f"cannot listen on {address} for {service}: {reason}",
-        hint=f"choose another address with {option}, or stop the program that has it",
+        hint=f"choose another address with {option}, or stop the program that uses this one",
         details={"address": address},
     )

@@ -62,7 +62,7 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
 
 
 def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, now_ms: int) -> TaskView:
-    """Return the view of a finished task. A node's record of the submission fills in what the summary omits."""
+    """Return the view of a finished task. `submission`, the full task from a node's record, adds omitted details."""
     if submission is None:
         return _summary_view(summary, now_ms)
     task = submission.task
@@ -92,7 +92,9 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
     task_ids = _ordered_task_ids(state)
     if after:
         if after not in task_ids:
-            raise UsageError(f"found after={after[:100]!r}, expected the id of a task", hint="begin without `after`")
+            raise UsageError(
+                f"found after={after[:100]!r}, expected the id of a task", hint="omit `after` to get the first page"
+            )
         task_ids = task_ids[task_ids.index(after) + 1 :]
     page = task_ids[:limit]
     runs: dict[str, list[Run]] = {task: [] for task in page}
@@ -227,7 +229,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
 
 
 def reason_view(reason: AnyReason) -> ReasonView:
-    """Return a reason in the form of the API: its code and facts beside its sentence."""
+    """Return the API view of a reason: its code, its text and its structured data."""
     return ReasonView(reason.code, describe(reason, plain=True), reason.facts(), reason.probe_names())
 
 

@@ -42,7 +42,7 @@ class EnvelopeFields(TypedDict, total=False):
 
 
 def envelope(index: int, stale_reason: str) -> EnvelopeFields:
-    """Return the envelope of a response to a read."""
+    """Return the metadata of a response to a read: its Raft index and whether it may be stale."""
     return {"index": index, "stale": bool(stale_reason), "stale_reason": stale_reason}
 
 
@@ -107,7 +107,7 @@ def _unsafe_reasons(
         yield "this peer has not caught up with the cluster yet"
     if halted:
         yield "a halt is in force"
-    if has_quorum:  # Without a quorum these facts are outdated, since all faults end by themselves.
+    if has_quorum:  # Without a quorum the state is outdated, since nodes then revert their faults.
         yield from _ongoing_disruptions(state, nodes_with_faults)
     if score is not None and score.score is not None and score.score < MIN_HEALTHY_SCORE:
         yield f"the health of {score.target} is {score.score:.0f} of 100"
@@ -166,7 +166,7 @@ def _node_view(
     name = node.name
     quorum = replica.quorum
     is_observer = node.name in replica.observers
-    # `troubles` is left out because verdicts report it.
+    # The node's `troubles` field is left out, because the verdicts of tasks already report those problems.
     node_fields = {field: value for field, value in asdict(node).items() if field != "troubles"}
     if name in quorum.voters:
         role = "voter"

@@ -197,7 +197,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     # ---- Halts and faults
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
-        """Revert all faults and start no new ones. All known peers are contacted in parallel, and one suffices."""
+        """Revert all faults and start no new ones. All peers are contacted in parallel; one response suffices."""
         body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}")
         requests = [asyncio.create_task(self._post("/halt", HaltAnswer, body, peer=peer)) for peer in self.peers]
         try:
@@ -229,7 +229,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
         Args:
             peer: The peer to query. The default is the first of the client's peers.
-            node: The node whose faults to return. Any peer forwards the request to it.
+            node: The node whose faults to return. The contacted peer forwards the request to that node.
         """
         target_peer = peer or (None if node else self.peers[0])
         return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults

@@ -1,4 +1,4 @@
-"""The client's methods that query the metrics recorded by a peer's analyst."""
+"""The client's methods that query the metrics recorded by a peer's analytics process (the analyst)."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class AnalyticsCalls(ClientBase):
     ) -> DecompositionAnswer:
         """Split a metric into trend, seasons and remainder; by default for the last week.
 
-        `step` and `periods`, the lengths of the seasons, are seconds; by default the peer chooses them.
+        `step` and `periods` (the lengths of the seasons) are in seconds. By default the peer chooses them.
 
         Raises:
             NotFound: The metric is unknown.

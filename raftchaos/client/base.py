@@ -27,7 +27,7 @@ def path_segment(name: str) -> str:
 
 
 def random_id(name: object) -> str:
-    """Return an id made of the name, or `task` if that is not a valid name, and 32 random bits."""
+    """Return `NAME-XXXXXXXX` with 32 random bits. An invalid name is replaced by "task"."""
     prefix = name if isinstance(name, str) and is_name(name) else "task"
     return f"{prefix}-{os.urandom(4).hex()}"
 
@@ -36,9 +36,7 @@ def _encode_body(body: ApiRequestBody | None) -> bytes | None:
     try:
         return None if body is None else msgspec.json.encode(body)
     except UnicodeEncodeError as error:
-        raise UsageError(
-            f"found {error.object[error.start : error.end]!r}, which is not valid text", hint="use UTF-8"
-        ) from None
+        raise UsageError(f"{error.object[error.start : error.end]!r} is not valid text", hint="use UTF-8") from None
 
 
 class ClientBase:

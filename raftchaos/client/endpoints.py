@@ -63,7 +63,7 @@ class Credentials(Struct, frozen=True):
         token, _, fingerprint = text.strip().partition("@")
         if token and parse_api_token(token) is None:
             raise UsageError(
-                "found no API token (what was given is not shown: it may be a secret)",
+                "the given value is not an API token (it is not shown because it may be a secret)",
                 hint="give the complete token on one line, as `raftchaos token create` printed it",
             )
         return cls(token, fingerprint, authorities)

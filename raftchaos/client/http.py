@@ -86,7 +86,7 @@ class PeerConnection:
             await self._run_in_thread(self._http.handshake)
 
     async def send_request(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
-        """Send a request and return the response's status, leaving its body unread. Raise IncompleteResponseError."""
+        """Send a request and return the response's status, but not its body. May raise IncompleteResponseError."""
         try:
             response = await self._run_in_thread(self._http.send_request, method, target, headers, body or None)
         except OSError as error:
@@ -152,7 +152,7 @@ class ConnectionPool:
 
     @asynccontextmanager
     async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[PeerConnection]:
-        """Lend a connection for one request, opening one within `timeout` seconds if needed. Raise ConnectError."""
+        """Lend a connection for one request, opening one within `timeout` seconds if needed. May raise ConnectError."""
         connection = self._take_idle(endpoint) or await PeerConnection.open(endpoint, timeout)
         try:
             yield connection

@@ -84,7 +84,7 @@ class TaskCalls(ClientBase):
         return await self._post("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
-        """Return a page of tasks, unfinished ones first, then the newest. Pass its `next` as `after` to continue."""
+        """Return a page of tasks, unfinished ones first, then the newest. For the next page, pass `next` as `after`."""
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
@@ -157,14 +157,14 @@ class TaskCalls(ClientBase):
     async def with_findings(self, task: TaskView) -> TaskView:
         """Return a finished exploration with all its findings, which only its report has in full.
 
-        Any other task is returned unchanged, as is one whose report is unavailable.
+        The task is returned unchanged if it is not an exploration, or if its report is unavailable.
         """
         if task.exploration is None or not task.shed:
             return task
         try:
             return (await self.report(task.id)).task
         except RaftchaosError:
-            return task  # Its field `shed` lists what is missing.
+            return task  # The task's `shed` field lists the details that are missing.
 
     async def _signal_changes(self, task: str, after: str, changed: asyncio.Event) -> None:
         """Set `changed` at every event of the task, until the task has ended."""

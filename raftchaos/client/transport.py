@@ -40,7 +40,7 @@ CONNECT_TIMEOUT_SECONDS = 2.0
 RETRY_DELAY_SECONDS = 0.2  # Between two rounds over all peers.
 STREAM_IDLE_TIMEOUT_SECONDS = limits.SSE_HEARTBEAT_INTERVAL * 2.5  # A stream that misses two heartbeats is broken.
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
-_MIN_ATTEMPT_SECONDS = 0.1  # Each peer of a round gets this much time, even after the deadline.
+_MIN_ATTEMPT_SECONDS = 0.1  # Every attempt gets at least this long, even after the deadline.
 
 
 class ResponseLostError(RaftchaosError):
@@ -169,7 +169,7 @@ class Transport:
             await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     async def call_once(self, request: ApiRequest, peer: str, timeout: float) -> Any:
-        """Send a request to one peer without retries. Raise RaftchaosError if it fails within `timeout` seconds."""
+        """Send a request to one peer without retries. Raise RaftchaosError on failure or after `timeout` seconds."""
         return await self._attempt(parse_peers(peer)[0], request, timeout)
 
     def _candidates(self, peer: str | None) -> list[tuple[int, str]]:
@@ -282,7 +282,7 @@ def _decode_json(address: str, data: bytes, request: ApiRequest) -> Any:
         error_type = NotSentError if request.method == "GET" else ResponseLostError
         is_valid_json = isinstance(error, msgspec.ValidationError)
         problem = f"with data that this release does not understand ({error})" if is_valid_json else "not with JSON"
-        raise error_type(f"{address}: it responds, but {problem}; {NOT_A_PEER_HINT}") from None
+        raise error_type(f"{address}: the server responded, but {problem}; {NOT_A_PEER_HINT}") from None
 
 
 def _error_from_response(address: str, status: int, data: bytes) -> RaftchaosError:
@@ -292,7 +292,7 @@ def _error_from_response(address: str, status: int, data: bytes) -> RaftchaosErr
     except ValueError:
         if status == 400 and b"TLS" in data:  # This is how a peer's TLS port responds to plain HTTP.
             return NotSentError(f"{address}: it requires TLS; log in with `raftchaos login`")
-        message = f"{address}: it responds with the HTTP status {status} and no explanation; {NOT_A_PEER_HINT}"
+        message = f"{address}: the server responded with HTTP status {status} and no explanation; {NOT_A_PEER_HINT}"
         return ResponseLostError(message) if status >= 500 else NotSentError(message)
 
 

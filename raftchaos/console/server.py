@@ -163,14 +163,14 @@ class ConsoleServer:
             client = request.get_extra_info("peername")
             server = request.get_extra_info("sockname")
             if connection is None or not await asyncio.to_thread(is_same_user, client, server):
-                message = "this console is for the user who has started it"
+                message = "this console is only for the user who started it"
                 raise Forbidden(message, hint="run `raftchaos console` yourself")
             self._verified_connections.add(connection)
-        self._listener.mark_authenticated(request, "")  # Keep this connection open even if others exhaust the listener.
+        self._listener.mark_authenticated(request, "")  # This connection stays open at the connection limit.
 
     def _check_session(self, request: web.Request) -> None:
         if not self._sessions.is_valid(request.headers.get("Authorization", "").removeprefix("Bearer ")):
-            raise Unauthenticated("this browser was not opened by a link", hint=_NEW_LINK_HINT)
+            raise Unauthenticated("this browser has not signed in through a console link", hint=_NEW_LINK_HINT)
 
 
 def _encode_message(message: ServerSentEvent) -> bytes:

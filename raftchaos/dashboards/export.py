@@ -29,7 +29,7 @@ def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
         UsageError: The URL is invalid, or the folder cannot be written.
     """
     if not _SAFE_URL.fullmatch(runbooks):
-        raise UsageError(f"found the address {runbooks[:100]!r}, expected one that begins with https:// or http://")
+        raise UsageError(f"invalid runbooks URL {runbooks[:100]!r}: expected one that begins with https:// or http://")
     paths = []
     try:
         for file in bundled_files():

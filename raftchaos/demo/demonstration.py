@@ -38,7 +38,7 @@ class DemoOutcome(ApiObject, frozen=True):
     """The results of the demonstration."""
 
     problems: list[str]
-    """The deviations from the expected course. The list is empty on success."""
+    """Everything that did not go as expected. The list is empty on success."""
     first_task: TaskView
     """The experiment on the first release of the shop, which is expected to fail."""
     task: TaskView
@@ -99,7 +99,7 @@ class Demonstration:
         self._latest_view: TaskView | None = None
         self._view_changed = asyncio.Event()
         self.family = ""
-        """The marker of all the demo's processes, with which they can be killed when no event loop is available."""
+        """The marker that all the demo's processes carry, so that they can be killed without an event loop."""
 
     async def run(self) -> DemoOutcome:
         """Run the demonstration. Every process that it starts is stopped, even after an error.
@@ -180,7 +180,7 @@ class Demonstration:
                 reason = explain_verdict(view) if view.verdict else view.reason
                 raise HostEnvironmentError(
                     f"the task {view.status} before the step in which its leader is killed: {reason}",
-                    hint="this machine may be too busy for it: try again under less load",
+                    hint="this machine may be too busy for the demo: try again under less load",
                 )
             await self._view_changed.wait()
             self._view_changed.clear()

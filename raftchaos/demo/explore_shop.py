@@ -1,6 +1,7 @@
 """A shop for trying out exploration: its services, and one peer with a proxy in front of each.
 
-The shop has a weak spot that takes two faults: `catalogue` is the fallback for `prices`, and has no fallback itself.
+The shop has a weak spot that only two simultaneous faults expose: `catalogue` is the fallback for `prices`, and has no
+fallback itself.
 """
 
 from __future__ import annotations

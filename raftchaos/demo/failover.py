@@ -38,7 +38,7 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     """
     killed = (await client.status()).leader
     if killed not in processes.peers:
-        raise HostEnvironmentError("found no leader to kill in the middle of the experiment")
+        raise HostEnvironmentError("there was no leader to kill in the middle of the experiment")
     peer = processes.peers[killed]
     async with Client(
         [survivor.listen for name, survivor in processes.peers.items() if name != killed], timeout=1.0
@@ -65,7 +65,7 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
 
 
 def _has_fault(data_dir: Path) -> bool:
-    """Return whether a peer's data plane, queried directly, has an active fault. A stopped one has none."""
+    """Return whether a peer's data plane, queried directly, has an active fault. Return False if it is stopped."""
     try:
         return bool(call_all(data_dir / "proxy", [{"do": "hello"}])[0]["faults"])
     except ProxyUnavailable:

@@ -75,13 +75,13 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument("role", choices=["model", "chat"])
     parser.add_argument("--port", type=int, required=True)
     parser.add_argument("--model", default="http://127.0.0.1:9001/v1", help="base URL of the model (chat)")
-    parser.add_argument("--fall-back", action="store_true", help="answer without the model, too (chat)")
+    parser.add_argument("--fall-back", action="store_true", help="return a canned reply if the model fails (chat)")
     arguments = parser.parse_args(argv)
 
     async def chat(_: web.Request) -> web.Response:
         answer = await _fetch_completion(arguments.model)
         if answer is None and not arguments.fall_back:
-            return web.json_response({"error": "the model gave no whole answer"}, status=502)
+            return web.json_response({"error": "the model's response was incomplete"}, status=502)
         return web.json_response({"answer": answer or "Please ask again in a minute."})
 
     app = web.Application()

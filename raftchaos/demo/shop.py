@@ -137,7 +137,8 @@ def front_app(
 async def _call_dependency(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
     """Query each address in turn about the request's item, until one succeeds.
 
-    Return 200 and that response's body, or else the status that the customer should get for the last failure, and None.
+    Return `(200, body)` on success. Otherwise return `(status, None)`, with the status that the customer should get for
+    the last failure.
     """
     item = request.query.get("item", "0")
     propagated_headers = [(BAGGAGE_HEADER, value) for value in request.headers.getall(BAGGAGE_HEADER, ())]
@@ -168,7 +169,9 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument("--payments", default="", help="HOST:PORT[,…], or https://HOST:PORT (front)")
     parser.add_argument("--charge-later", action="store_true", help="take orders without payments (front)")
     parser.add_argument("--database", type=Path, help="SQLite file (payments)")
-    parser.add_argument("--https", type=Path, metavar="FILE", help="speak HTTPS; its new certificate (payments)")
+    parser.add_argument(
+        "--https", type=Path, metavar="FILE", help="serve HTTPS, and write the certificate to FILE (payments)"
+    )
     arguments = parser.parse_args(argv)
     hosts = {"127.0.0.1"}
     context = None

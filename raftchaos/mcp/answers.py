@@ -51,7 +51,7 @@ class FaultExplained:
     summary: str
     parameters: list[Parameter]
     example: dict[str, Any]
-    """A sufficient set of parameters."""
+    """An example with enough parameters to inject the fault."""
 
 
 @dataclass(frozen=True)
@@ -171,7 +171,7 @@ class Preview:
             ],
             ends_within_seconds=preview.deadline_seconds,
             steps=[Step.of(step) for step in preview.steps],
-            load=[f"{load.target}: {load.requests_per_second:g} a second" for load in preview.load],
+            load=[f"{load.target}: {load.requests_per_second:g} requests per second" for load in preview.load],
         )
 
 

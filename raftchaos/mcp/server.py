@@ -114,7 +114,9 @@ class Tools:
         """List the fault types that the cluster supports."""
         return [FaultSummary.of(fault) for fault in await self._client.faults()]
 
-    async def explain_fault(self, type: Annotated[str, Field(description="as list_faults names it")]) -> FaultExplained:
+    async def explain_fault(
+        self, type: Annotated[str, Field(description="a fault type from list_faults")]
+    ) -> FaultExplained:
         """Describe a fault type and the parameters that a step of an experiment can give it."""
         if type not in FAULTS:
             raise NotFound(f"there is no fault {type!r}", hint="list_faults lists all faults")
@@ -131,7 +133,9 @@ class Tools:
         """List the built-in experiments, such as zone-outage, each with the question that it answers."""
         return [Scenario(name, question) for name, question in scenarios.questions().items()]
 
-    async def show_scenario(self, name: Annotated[str, Field(description="as list_scenarios names it")]) -> str:
+    async def show_scenario(
+        self, name: Annotated[str, Field(description="a scenario name from list_scenarios")]
+    ) -> str:
         """Return a built-in experiment as commented YAML, with variables for adapting it."""
         text = scenarios.text(name)
         if text is None:
@@ -157,16 +161,18 @@ class Tools:
         """Submit an experiment: it breaks real things now. Returns its task, which `watch` follows."""
         document, scenario_documents = _load_experiment(experiment, variables)
         if document["spec"].get("schedule") is not None:
-            raise UsageError("it has a schedule, so it does not run now", hint="leave out `schedule` to run it once")
+            raise UsageError(
+                "the experiment has a schedule, so it does not run now", hint="leave out `schedule` to run it once"
+            )
         return Task.of(await self._client.submit(document, scenarios=scenario_documents))
 
     async def watch(
         self,
         task: TaskId,
         context: Context[Any],
-        seconds: Annotated[float, Field(ge=0, le=300, description="how long to wait at most")] = 30.0,
+        seconds: Annotated[float, Field(ge=0, le=300, description="the maximum time to wait")] = 30.0,
     ) -> Task:
-        """Wait until a task has ended, or for some seconds. Its verdict says whether the service survived."""
+        """Wait until a task has ended, or until `seconds` pass. The verdict says whether the service survived."""
         waited = 0.0
         while True:
             timeout = min(seconds - waited, _PROGRESS_INTERVAL_SECONDS)
@@ -209,12 +215,13 @@ def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[
     orchestrations: list[Document] = top_level_experiments(documents)
     if len(orchestrations) != 1:
         raise UsageError(
-            f"found {len(orchestrations)} experiments, expected one ChaosOrchestration", hint="give them one by one"
+            f"found {len(orchestrations)} experiments, expected one ChaosOrchestration",
+            hint="pass one experiment per call",
         )
     declared_variables = {name for document in documents for name in document.data["spec"].get("variables", ())}
     if unknown := sorted((variables or {}).keys() - declared_variables):
         raise UsageError(
-            f"found the variables {', '.join(unknown)}, expected {', '.join(sorted(declared_variables)) or 'none'}"
+            f"unknown variables: {', '.join(unknown)}; expected {', '.join(sorted(declared_variables)) or 'none'}"
         )
     return dict(orchestrations[0].source_data), [
         dict(document.data) for document in referenced_documents(orchestrations[0], documents)

@@ -35,7 +35,7 @@ SERVICES_BY_PORT: Final = {
 }
 """Well-known services by their default port."""
 MAX_SUGGESTIONS: Final = 9
-"""The most dependencies to suggest. Users do not read a longer list."""
+"""The maximum number of dependencies to suggest. Users do not read a longer list."""
 _FIRST_EPHEMERAL_PORT: Final = 32_768
 """The start of the range from which the kernel assigns client ports."""
 
@@ -123,7 +123,7 @@ def rank_dependencies(
 
     The servers to which the service is connected come first. Next are well-known servers, such as databases, that other
     processes use or that listen on this machine, since the service's connection pool may be empty at the moment. Last
-    are the servers of clients that are hidden from this user.
+    are the servers used by processes that this user cannot see.
 
     Args:
         service_port: The service's port on this machine, or 0 if it runs elsewhere.

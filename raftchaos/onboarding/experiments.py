@@ -81,7 +81,7 @@ _TEMPLATES: Final = (
     ),
 )
 _MAX_DEPENDENCY_NAME_LENGTH: Final = limits.MAX_NAME_LENGTH - len("-flapping") - len("-100")
-"""The longest name that stays valid with a template's name and a number that makes it unique appended."""
+"""The longest dependency name that leaves space for two suffixes: a template's name, and a number for uniqueness."""
 
 
 def parse_status(text: str) -> int | str:

@@ -38,7 +38,7 @@ def generate_exploration(
         "kind": "ChaosOrchestration",
         "metadata": {"name": EXPLORATION_NAME},
         "spec": {
-            "description": "What is the least that breaks the service?",
+            "description": "What is the smallest set of faults that breaks the service?",
             "targetNodes": {"names": [node]},
             "load": [{"name": "customers", "url": url, "requestsPerSecond": _REQUESTS_PER_SECOND}],
             "steadyState": [

@@ -105,9 +105,9 @@ def _check_ports(settings: PeerSettings) -> Check:
     names = find_socket_owners(listeners, 0).names
     owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
     ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
-    conflicts = [f"{owners[port]} has {address}" for address, port in ports.items() if port in owners]
+    conflicts = [f"{owners[port]} is using {address}" for address, port in ports.items() if port in owners]
     if conflicts:
-        fix = "stop it, or choose other ports with --listen, --raft-listen and in the config file"
+        fix = "stop that program, or choose other ports with --listen, --raft-listen and in the config file"
         return Check("ports", "failed", "; ".join(conflicts), ("peers",), fix)
     return Check("ports", "ok", f"{', '.join(addresses)}: free")
 

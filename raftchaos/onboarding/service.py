@@ -108,7 +108,7 @@ async def observe_service(service: Service) -> tuple[Service, ServiceObservation
             if service.http_assumed:
                 await client.check_connection(service.host, service.port)
                 return service._replace(url=""), ServiceObservation(
-                    problem="it accepts connections, and does not speak HTTP"
+                    problem="it accepts connections, but does not speak HTTP"
                 )
     except (ProbeUnavailableError, ServiceUnreachableError) as error:
         problem = describe_failure(error.failure)

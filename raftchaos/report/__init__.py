@@ -54,5 +54,5 @@ def format_for_path(path: Path) -> str:
     ]
     if not matches:
         expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in FORMATS.items())
-        raise UsageError(f"found the file {path.name!r} for a report, expected a name that ends with {expected}")
+        raise UsageError(f"unknown report format for {path.name!r}: expected a name that ends with {expected}")
     return max(matches)[1]

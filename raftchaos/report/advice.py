@@ -52,10 +52,10 @@ def advice_for(report: TaskReport) -> list[Advice]:
     if search.weak_spots:
         return [
             Advice(
-                "Save an experiment for each weak spot, by its number: it fails now, and passes once that is fixed.",
+                "Save an experiment for each weak spot, by its number. It fails until the weak spot is fixed.",
                 f"raftchaos report {task.id} --experiment 1 > weak-spot.yaml",
             ),
-            Advice("List those that you accept in explore.known. Then search again: one weak spot can hide others."),
+            Advice("List accepted weak spots in explore.known. Then search again: one weak spot can hide others."),
         ]
     if task.verdict is Verdict.PASSED:
         return [Advice("Search again after each release.", "raftchaos run FILE --report report.xml")]
@@ -78,7 +78,7 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         add_steady_state = "Define a steady state, and the next report will show whether the service kept it."
         return [Advice(add_steady_state, "raftchaos template steady-state")]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
-        return [Advice("It was ended before it could prove anything. Run it again.")]
+        return [Advice("The experiment was stopped before it could prove anything. Run it again.")]
     category = task.reason_category
     if category is ReasonCategory.ASSERTION:
         failed_claims = {
@@ -114,7 +114,7 @@ def _general_advice(report: TaskReport) -> list[Advice]:
             Advice(
                 "Send requests through the proxies while the experiment runs, and check that the faults match them."
             ),
-            Advice("See what each step would touch.", "raftchaos run FILE --dry-run"),
+            Advice("See what each step would affect.", "raftchaos run FILE --dry-run"),
         ]
     failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
     where = f" on {failed_node}" if failed_node else ""

@@ -26,9 +26,9 @@ _TICK_SPACINGS_SECONDS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 18
 _WIDEST_TICK_SPACING_SECONDS: Final = 14_400
 _MAX_TICKS: Final = 6
 _MIN_BASELINE_MS: Final = 20_000
-"""The time before the first fault that is always shown."""
+"""The minimum length of the baseline that is shown before the first fault."""
 _INCOMPLETE_TAIL_MS: Final = 3_000
-"""The time at the end of a report that is omitted, because not all nodes have reported on it."""
+"""The length of the final period that is omitted, because not all nodes have delivered its data."""
 _MIN_LABEL_DISTANCE_PERCENT: Final = 14
 """Labels that are closer than this share of the width would overlap on a phone."""
 _EDGE_PERCENT: Final = 4

@@ -234,7 +234,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
             charts.render_timeline(report),
             tabindex="0",
             role="group",
-            aria_label="Time-line",
+            aria_label="Timeline",
             aria_describedby="moment",
         ),
         tag("script", Markup(json.dumps(data).replace("<", "\\u003c")), type="application/json", id="data"),
@@ -288,7 +288,7 @@ def _runs_section(report: TaskReport) -> Markup:
     hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
     if omitted_count:
         hints.insert(0, f"{report_text.format_count(omitted_count)} more runs are in the JSON form of this report.")
-    table = _table(["Node", "Step", "Done to", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
+    table = _table(["Node", "Step", "Target", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _MAX_EXPANDED_RUNS:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
     empty_notice = None if rows or omitted_count else tag("p", "No step ran on any node.")

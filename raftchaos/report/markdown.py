@@ -53,7 +53,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         ]
         for step, run in report_text.runs_for_table(report)[0]
     ]
-    yield from _table(["step", "fault", "node", "done to", "ended as", "active for", "touched", "why"], rows)
+    yield from _table(["step", "fault", "node", "target", "ended as", "active for", "touched", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [

@@ -34,7 +34,7 @@ from raftchaos.report.weak_spots import describe_weak_spots
 Json = dict[str, Any]
 
 _STEP_SECONDS: Final = 30
-"""The duration of the step, which is several times the burst of failures that a probe tolerates."""
+"""The duration of the step. It is several times longer than the burst of failures that a probe tolerates."""
 
 
 class RegressionExperiment(NamedTuple):
@@ -106,7 +106,7 @@ def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
     comparison = "Like" if exploration.is_sequential else "Unlike"
     yield f"{comparison} the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
-        yield f"If few of them are {spot.endpoints[0]}, send more of those with `load`."
+        yield f"If few requests go to {spot.endpoints[0]}, send more with `load`."
     if exploration.error_texts:
         yield "A traffic probe does not check `errorTexts`: add an http probe with `expect.body`."
 
@@ -135,9 +135,9 @@ def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str
 def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> Iterator[ResolvedProbe]:
     """Yield the probes of the search, adjusted so that they cover the requests with faults.
 
-    A search excludes the requests that are meant to fail, but here they are what matters. The probes of the entry and
-    of the loads therefore apply during the faults again. The entry's probe also gets objectives for everything that the
-    search counted as a failure.
+    A search's probes ignore the requests that get faults, but a regression test must check exactly those requests. The
+    probes of the entry and of the loads therefore apply during the faults again. The entry's probe also gets objectives
+    for everything that the search counted as a failure.
     """
     objectives: Json = {"errorShareBelow": exploration.error_share} if exploration.error_share else {}
     objectives |= {"latency": {"belowMs": exploration.late_ms}} if exploration.late_ms else {}
@@ -170,7 +170,7 @@ def _node_selector(rule: SourcePolicy | TargetRule) -> Any:
 
 
 def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list[CandidateFault]:
-    """Return one fault for each protocol that the proxy carried, since an ordinary experiment does not adapt it."""
+    """Return one fault for each protocol that the proxy carried, since only a search adapts faults to the protocol."""
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]

@@ -158,7 +158,7 @@ def _format_parameter(value: Any) -> str:
 
 
 def format_names(names: Sequence[str]) -> str:
-    """Join up to four names. Of a longer list, name three and count the others."""
+    """Join up to four names. A longer list is shortened to three names and a count of the rest."""
     return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} more"
 
 
@@ -208,7 +208,7 @@ def stopped_after(report: TaskReport) -> str:
 
 
 def format_effects(run: RunView) -> str:
-    """Format how often each fault of a run had an effect, and for how long a target that it killed was down."""
+    """Format how often each fault of a run had an effect, and the downtime of any killed target."""
     return ", ".join(
         format_count(effect.get(TOUCHED_COUNTER, 0))
         + (f" (down for {format_duration(effect[AWAY_MS_COUNTER] / 1000)})" if AWAY_MS_COUNTER in effect else "")
@@ -259,7 +259,7 @@ def format_fault(fault: FaultView) -> str:
 
 
 def is_blamed(report: TaskReport, probe: ReportedProbe) -> bool:
-    """Return whether the verdict is about this probe, rather than about another one or about an assertion."""
+    """Return whether this probe caused the verdict, rather than another probe or an assertion."""
     if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
         return False
     return any(probe.name in reason.probes for reason in report.task.reasons)

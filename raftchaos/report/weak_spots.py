@@ -6,8 +6,8 @@ notes on all other sets of faults.
 - A *weak spot* is a minimal set of faults that breaks the service. A set *holds* if the service survives it.
 - A *cell* contains the results of one set, and an *arm* the counts for a weak spot or for one of its subsets.
 - A *strain* is a side effect of a fault, such as retries or requests that pile up.
-- The *header* tells each proxy which faults a request should get, so services must pass it on. A proxy that it cannot
-  reach needs *global* faults (`Candidate.everybody`), which affect all requests.
+- The *header* tells each proxy which faults a request should get, so services must propagate it. A proxy that the
+  header cannot reach needs *global* faults (`Candidate.everybody`), which affect all requests.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ _STRAIN_TEXTS: Final = {
     NoteKind.WAITS: (
         "waits pile up",
         "{times} times as many requests would be open if all had this fault",
-        "shorten the timeout, or try it for all requests: pools and queues may fill",
+        "shorten the timeout, or try the fault on all requests: pools and queues may fill",
     ),
 }
 _UNDECIDED_TEXTS: Final = {
@@ -103,11 +103,11 @@ _UNDECIDED_TEXTS: Final = {
     ),
     UndecidedReason.ERROR_TEXT: (
         "responses differ from those without faults in a status, a redirect, or a text that looks like an error",
-        "if it is one, name the text or the redirect's address in `explore.errorTexts`, or return a 5xx status",
+        "if that is an error, name the text or the redirect's address in `explore.errorTexts`, or return a 5xx status",
     ),
     UndecidedReason.NO_EFFECT: (
         "a fault had no effect on most requests",
-        "choose one that fits the protocol and the responses at its proxy, or give it `proxies`",
+        "choose a fault that fits the protocol and the responses at its proxy, or restrict it with `proxies`",
     ),
     UndecidedReason.NONE: ("there is not enough evidence", "search for longer"),
 }
@@ -138,7 +138,7 @@ def _summarize_findings(exploration: Exploration, findings: Findings) -> SearchS
     has_results = findings.weak_spots or any(cell.state is FaultSetState.HELD for cell in cells)
     risk = (
         f"The chance that any weak spot is false is at most {_percent(ALPHA)}, "
-        "and so is the chance that anything only seems to hold."
+        "and so is the chance that any fault is wrongly reported as held."
     )
     return SearchSummary(
         total=_format_totals(exploration, findings),
@@ -211,7 +211,7 @@ def format_fault_set(exploration: Exploration, faults: FaultSet) -> str:
 def _summarize_dry_run(exploration: Exploration, findings: Findings) -> SearchSummary:
     """Return the summary of a dry run, which describes what a real search would encounter."""
     if not findings.requests:
-        advice = "point your clients at it, or add `load`"
+        advice = "point your clients at that proxy, or add `load`"
         warning = SearchNote(NoteKind.NOT_SEARCHED, exploration.entry, "no request reached the entry proxy", advice)
         return SearchSummary(
             f"observed for {format_duration(findings.seconds)}, without any fault", (), (warning,), (), ""
@@ -346,11 +346,13 @@ def _unsearched_notes(exploration: Exploration, findings: Findings) -> Iterator[
         yield SearchNote(NoteKind.NOT_SEARCHED, ", ".join(proxies), text, advice)
     if names := ", ".join(exploration.mutually_exclusive_proxies):
         text = "not tried together, as their faults are injected one at a time"
-        yield SearchNote(NoteKind.NOT_SEARCHED, names, text, "if one stands in for another, try that with `steps`")
+        yield SearchNote(
+            NoteKind.NOT_SEARCHED, names, text, "if one is a fallback for another, test them together with `steps`"
+        )
 
 
 def _searchable_cells(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
-    """Return the cells that the search has to settle, except those of unsearched proxies, which get a warning."""
+    """Return the cells that the search has to decide. Unsearched proxies are left out and get a warning instead."""
     unsearched_proxies = {
         reach.proxy
         for reach in findings.reach
@@ -371,12 +373,12 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
     if held := [cell for cell in cells if cell.state is FaultSetState.HELD]:
         text = (
             f"{_count_sets(held)}: "
-            f"less than {_percent(MAX_TOLERATED_FAILURE_SHARE)} of the requests that meet one of them fail"
+            f"less than {_percent(MAX_TOLERATED_FAILURE_SHARE)} of the requests affected by any one of them fail"
         )
         if global_proxies := sorted({candidate.proxy for candidate in exploration.candidates if candidate.everybody}):
-            text += f"; every request counts as one that meets {format_names(global_proxies)}"
+            text += f"; every request counts as passing through {format_names(global_proxies)}"
         text = (
-            f"{_count_sets(held)}: the steady state held while all requests had it"
+            f"{_count_sets(held)}: the steady state held while each was applied to all requests"
             if exploration.is_sequential
             else text
         )

@@ -23,7 +23,7 @@ def text(name: str) -> str | None:
 
 
 def questions() -> dict[str, str]:
-    """Return the question that each scenario answers, keyed by the scenario's name."""
+    """Return each scenario's description (the question that it answers), keyed by the scenario's name."""
     from raftchaos.model.loader import load_documents
 
     return {name: load_documents(text(name) or "", name)[0].data["spec"]["description"] for name in names()}

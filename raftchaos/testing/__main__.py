@@ -50,7 +50,7 @@ class Keeper:
             await self._peer.stop()
 
     async def _serve_member(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Send a test process the peer's address and its number, and clean up after it disconnects."""
+        """Send a test process the peer's address and a unique number, and clean up after the process disconnects."""
         self._join_count += 1
         self._connections.add(writer)
         member = Member(self._peer.listen, self._join_count)
@@ -87,7 +87,7 @@ class Keeper:
                     for task_id in leftover_ids:
                         await client.cancel(task_id, reason="the process of its test has ended")
                 except RaftchaosError as error:
-                    sys.stderr.write(f"cannot cancel what a test has left, will try again: {error}\n")
+                    sys.stderr.write(f"cannot cancel the leftover tasks of a test, retrying: {error}\n")
                 await asyncio.sleep(1)
 
 

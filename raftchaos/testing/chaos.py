@@ -64,7 +64,7 @@ class Chaos(FaultInjector):
     ) -> WeakSpots:
         """Return the minimal sets of faults under which `call` fails, by raising or by returning False.
 
-        No fault remains active afterward, even after an error. The errors of `fault` are propagated.
+        No fault remains active afterward, even after an error. Errors from injecting a fault are propagated.
 
         Args:
             at_once: The largest number of faults in a set.
@@ -73,8 +73,8 @@ class Chaos(FaultInjector):
                 proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a reset for other protocols
                 than HTTP) and `slow` (3 s).
             known: Accepted weak spots, which are skipped. Each is a list of PROXY.FAULT names.
-            recover_within_seconds: The time that `call` has after each set to pass again and to use the same proxies as
-                before.
+            recover_within_seconds: The time limit for recovery after each set of faults. `call` has recovered once it
+                passes again and uses the same proxies as before.
 
         Raises:
             ExplorationFailed: `call` fails without faults, is flaky, does not recover, or uses no proxy.
@@ -84,6 +84,6 @@ class Chaos(FaultInjector):
         from raftchaos.testing.explore import Explorer
 
         if at_once < 1:
-            raise ValueError(f"found at_once={at_once}, expected at least 1")
+            raise ValueError(f"at_once must be at least 1, got {at_once}")
         target_proxies = list(self._open_proxies if proxies is None else proxies)
         return Explorer(self, call, target_proxies, faults, recover_within_seconds).search(at_once, known)

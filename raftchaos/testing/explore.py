@@ -147,7 +147,7 @@ class Explorer:
         if reached.isdisjoint(proxy for proxy, _ in self._faults.values()):
             proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
             raise self._exploration_error(
-                f"the function reached no proxy that has a fault to try, of: {proxies or 'none is open'}; "
+                f"the function reached no proxy that has a fault to try (proxies: {proxies or 'none is open'}); "
                 "let your program connect to the address of a proxy"
             )
         return reached
@@ -156,7 +156,7 @@ class Explorer:
         """Return the proxies that the function reaches under `faults`, or record a weak spot and return None."""
         outcome = self._call_under(faults)
         # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
-        # status. If `down` missed a proxy that was reached, retry with a reset.
+        # status. If `down` had no effect at a proxy that the call used, retry with a connection reset.
         untouched_faults = (self._faults[name] for name in outcome.untouched)
         missed = {
             proxy for proxy, factory in untouched_faults if factory == self._down_fault and proxy in outcome.reached
@@ -182,7 +182,7 @@ class Explorer:
                 should_fail = fault_set == faults
                 if (error is not None) != should_fail:
                     contradiction = (
-                        "passed under the same"
+                        "passed under the same faults"
                         if error is None
                         else f"failed under {_format_fault_set(fault_set)}, which had held"
                     )
@@ -202,7 +202,7 @@ class Explorer:
             for name in faults:
                 proxy, factory = self._faults[name]
                 fault_context = factory(proxy)
-                assert fault_context is not None, "it had a fault for this proxy before"
+                assert fault_context is not None, "the factory returned a fault for this proxy before"
                 active[name] = stack.enter_context(fault_context)
                 active[name].may_be_untouched = True
             usage_before = self._read_counters(_usage_counter)
@@ -248,7 +248,7 @@ class Explorer:
             return error
         if inspect.iscoroutine(result):
             result.close()
-            raise TypeError("found an async function, expected one that blocks: pass `lambda: asyncio.run(call())`")
+            raise TypeError("the function must block, but is async: pass `lambda: asyncio.run(call())`")
         return AssertionError("it returned False") if result is False else None
 
     def _read_counters(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:

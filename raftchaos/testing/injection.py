@@ -166,7 +166,7 @@ class Fault:
         self._touched: int | None = None
 
     unaffected_connections = ""
-    """A description of connections that the fault could not affect, such as encrypted ones. It is set at the end."""
+    """A description of connections that the fault could not affect, such as encrypted ones. Set on revert."""
     may_be_untouched = False
     """Whether to suppress the `UntouchedFault` warning."""
 
@@ -194,7 +194,7 @@ class Fault:
             reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
             raise InjectionFailed(
                 f"the fault {self._type} was not active until the end of its block: {reason}",
-                hint="what the test has seen since then was not under the fault",
+                hint="the rest of the block ran without the fault",
             )
 
 

@@ -116,5 +116,5 @@ def _start_keeper(folder: Path, listener: socket.socket) -> None:
             pass_fds=[listener.fileno()],
             start_new_session=True,
         )
-        # The process forks and exits at once. Its child is the keeper, which may outlive this one.
+        # The process forks and exits at once. Its child is the keeper, which may outlive the test process.
         process.wait()

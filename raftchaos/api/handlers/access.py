@@ -37,7 +37,8 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the caller's name and role, or 401 if the request has no credentials."""
     caller = CALLER.get()
     if caller is None:
-        # A raised error would count as a failed login, but the console only asks whether to show its sign-in form.
+        # A raised error would count as a failed login, but the console calls this just to decide whether to show its
+        # sign-in form.
         return problem_response(Unauthenticated("you are not signed in", hint="sign in with a token"))
     token = context.services.state.access.tokens.get(caller.token)
     view = SessionView(

@@ -20,7 +20,7 @@ _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
 _DEFAULT_HORIZON_MINUTES: Final = 30
 _LOOKBACK_FACTOR: Final = 6
-"""How far back the impact analysis considers other tasks' faults, in task durations of at least an hour each."""
+"""How far back to look for other tasks' faults, as a multiple of the task's duration (at least an hour)."""
 
 _HOUR_SECONDS = 3600.0
 
@@ -105,7 +105,7 @@ def _step_parameter(request: web.Request, start: float, end: float) -> int | Non
     step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
     if step and (end - start) / step > _MAX_SERIES_POINTS:
         raise UsageError(
-            f"found {(end - start) / step:.0f} steps of {step} s, expected at most {_MAX_SERIES_POINTS}",
+            f"the time range has {(end - start) / step:.0f} steps of {step} s, expected at most {_MAX_SERIES_POINTS}",
             hint="request a shorter time range or a longer step",
         )
     return step or None
@@ -133,7 +133,7 @@ def _range_parameters(
     end = _time_parameter(request, "end", now)
     start = _time_parameter(request, "start", end - default_seconds)
     if not start < end:
-        raise UsageError(f"found the range {start:.15g} to {end:.15g}, expected a start before its end")
+        raise UsageError(f"invalid time range {start:.15g} to {end:.15g}: expected a start before its end")
     return start, end
 
 

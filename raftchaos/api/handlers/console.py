@@ -65,7 +65,7 @@ async def serve_static_file(request: web.Request, name: str) -> web.StreamRespon
     files = _load_files() if is_loaded else await asyncio.to_thread(_load_files)
     static_file = files.get(name)
     if static_file is None:
-        raise NotFound(f"the console has no file {name[: limits.MAX_NAME_LENGTH]!r}", hint="/ is its page")
+        raise NotFound(f"the console has no file {name[: limits.MAX_NAME_LENGTH]!r}", hint="the console is at /")
     headers = {**_HEADERS, "ETag": static_file.etag, "Vary": "Accept-Encoding"}
     response = web.Response(headers=headers, content_type=static_file.content_type)
     if static_file.etag in request.headers.get("If-None-Match", ""):

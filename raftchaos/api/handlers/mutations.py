@@ -1,6 +1,6 @@
 """Handlers that change tasks, nodes, halts and proxies.
 
-Clients may retry these requests: repeating one, with the same id where it takes one, has no further effect.
+Clients may retry these requests: a repeated request has no further effect, provided that any id in it is the same.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ async def submit(context: Context, request: web.Request) -> web.StreamResponse:
     requested_id = validate_task_id(body.id) if body.id else ""
     orchestration, schedule = await resolve_submission(context, body)
     if schedule is not None:
-        raise UsageError("the document has a schedule, so it does not run now", hint="POST /schedules takes it")
+        raise UsageError("the document has a schedule, so it does not run now", hint="send it to POST /schedules")
     return await submit_and_respond(
         context, requested_id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration
     )
@@ -65,7 +65,7 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
-    """Show what an experiment would do now (a dry run). The nodes are consulted only for operators."""
+    """Show what an experiment would do now (a dry run). The nodes check it only if the caller is an operator."""
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     caller = CALLER.get()
     pod_lookup_error = None
@@ -223,7 +223,7 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
     if isinstance(document, str):
         raise UsageError(
             "found text in the field 'document', expected the parsed document as a JSON object",
-            hint="a client turns YAML into JSON before it sends it",
+            hint="convert the YAML to JSON before sending it",
         )
     submission = await context.validator_pool.validate_submission(
         caller_key(), DOCUMENT_SOURCE, document, body.scenarios

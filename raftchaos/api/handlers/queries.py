@@ -70,7 +70,7 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
     view = find_task(read.state, request.match_info["id"], context.now_ms())
-    # The findings of most explorations do not fit into a summary.
+    # The findings of most explorations do not fit into a task's summary; `shed` lists the dropped details.
     if view.exploration is not None and view.shed:
         record = await context.services.records.read(view.id)
         view = finished_task_view(

@@ -4,7 +4,7 @@ Each node keeps its own record of a task (`TaskRecord`), with the traffic and th
 peer that receives the request fetches the records of all other nodes and merges them into the report.
 
 A record's field `asked` holds the *submission*: the complete task with its runs. It is the same on every node, so it is
-fetched from other nodes only if this one has no record.
+fetched from other nodes only if the local node has no record.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _PAGE_HEADERS: Final = {  # The page declares the rest of its content security p
     "Cache-Control": "no-store",
 }
 _NO_RECORD_REASON: Final = (
-    "it has kept nothing of this task: it was not there when the task ended, or the task ended long ago"
+    "the node has no record of this task: it was absent when the task ended, or the task ended long ago"
 )
 
 
@@ -128,7 +128,7 @@ async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, 
 
 
 def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
-    """Merge the JSON responses of peers, keyed by node name. Skip any that is invalid or names another node."""
+    """Merge the JSON responses of peers, keyed by node name. Skip invalid or misattributed responses."""
     by_node = {}
     for node, data in responses.items():
         try:
@@ -200,7 +200,7 @@ def _decode_records(
             else:
                 missing[node] = _NO_RECORD_REASON
         except ValueError as error:
-            missing[node] = f"this peer cannot read its response, which may come from another release: {error}"
+            missing[node] = f"the node's response is unreadable, possibly because it runs another release: {error}"
     return records, missing
 
 

@@ -128,7 +128,9 @@ async def _set_suspended(context: Context, request: web.Request, suspended: bool
 def _find_schedule(schedules_by_name: dict[str, Schedule], request: web.Request) -> Schedule:
     name = request.match_info["name"]
     if name not in schedules_by_name:
-        raise NotFound(f"there is no schedule {name[:100]!r}", hint=InspectWith("raftchaos schedule list", "all"))
+        raise NotFound(
+            f"there is no schedule {name[:100]!r}", hint=InspectWith("raftchaos schedule list", "the schedules")
+        )
     return schedules_by_name[name]
 
 

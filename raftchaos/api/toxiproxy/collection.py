@@ -1,11 +1,11 @@
 """The operations of toxiproxy's API on the node's proxies and their toxics.
 
-A proxy that is created disabled is *unbound*: it exists only here, has no port, and is not yet a proxy of the node.
-Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It becomes
-unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
+A proxy that is created disabled is *unbound*: it exists only in this collection, has no port, and is not yet a proxy of
+the node. Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It
+becomes unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
 
 Clients may use names that are invalid on a node. `ProxyRecord.called` holds the client's name for such a proxy, and
-`internal_proxy_name` gives the node's.
+`internal_proxy_name` returns the name that the node uses.
 """
 
 from __future__ import annotations
@@ -174,7 +174,7 @@ class ProxyCollection:
                     await self._proxies.persist()
 
     async def reset(self) -> None:
-        """Enable all proxies and remove all toxics. If one cannot listen, finish the rest and raise its error."""
+        """Enable all proxies and remove all toxics. If a proxy cannot listen, finish the rest, then raise."""
         first_error: RaftchaosError | None = None
         async with self._lock:
             for name, proxy in self._definitions().items():
@@ -303,7 +303,7 @@ class ProxyCollection:
             for record in self._proxies.proxies()
             if record.name == internal_proxy_name(proxy)
         ):
-            reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, found one in {text_attributes[0]}"
+            reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, but {text_attributes[0]} has one"
             raise Refused(f"{reason}; this API has no authentication, so use `raftchaos fault inject`")
         if toxic.key in self._faults.active_keys():
             await self._faults.replace_all(toxic.key, toxic.faults())
@@ -366,7 +366,7 @@ class ProxyCollection:
         self._toxics.pop(name, None)
 
     async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
-        """Call `bind`. If that fails, unbind any disabled proxy of a client that holds the port, and try again."""
+        """Call `bind`. If that fails, unbind any disabled, client-created proxy that holds the port, and retry."""
         try:
             return await bind()
         except HostEnvironmentError:

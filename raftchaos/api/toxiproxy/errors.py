@@ -79,15 +79,15 @@ def toxic_exists() -> Conflict:
 def parse_json(data: bytes) -> Any:
     """Decode a JSON body. Raise UsageError if it is empty, invalid or too deeply nested."""
     if not data.strip():
-        raise bad_body("found nothing, expected JSON")
+        raise bad_body("the body is empty, expected JSON")
     try:
         value = json.loads(data, parse_constant=_reject_constant)
     except RecursionError:
-        raise bad_body(f"found JSON that nests deeper than {MAX_JSON_DEPTH} levels") from None
+        raise bad_body(f"the JSON is nested deeper than {MAX_JSON_DEPTH} levels") from None
     except ValueError as error:
-        raise bad_body(f"found no JSON: {str(error)[:150]}") from None
+        raise bad_body(f"invalid JSON: {str(error)[:150]}") from None
     if _is_deeper_than(value, MAX_JSON_DEPTH):
-        raise bad_body(f"found JSON that nests deeper than {MAX_JSON_DEPTH} levels")
+        raise bad_body(f"the JSON is nested deeper than {MAX_JSON_DEPTH} levels")
     return value
 
 
@@ -106,7 +106,7 @@ def string_field(fields: Mapping[str, Any], name: str, default: str = "") -> str
     value = fields.get(name, default)
     if not isinstance(value, str) or len(value) > limits.MAX_REASON_LENGTH:
         raise bad_body(
-            f"{name} is {format_value(value)}, expected a text of at most {limits.MAX_REASON_LENGTH} characters"
+            f"{name} is {format_value(value)}, expected a string of at most {limits.MAX_REASON_LENGTH} characters"
         )
     return value
 

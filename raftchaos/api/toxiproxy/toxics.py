@@ -112,7 +112,7 @@ def _is_numeric(value: Any) -> bool:
 
 
 def parse_toxic(body: Any) -> Toxic:
-    """Return a new toxic with default attributes, which `with_attributes` then sets. Raise UsageError if invalid."""
+    """Parse a toxic's name, type and stream, leaving the rest to `with_attributes`. Raise UsageError if invalid."""
     fields = object_fields(body)
     toxic_type = string_field(fields, "type")
     stream = string_field(fields, "stream", "downstream")
@@ -148,7 +148,7 @@ def _merge_extension_attributes(toxic: Toxic, changes: Any) -> Json:
     if not isinstance(changes, Mapping):
         raise bad_body(f"attributes is {format_value(changes)}, expected an object")
     if excluded := next((name for name in _EXCLUDED_PARAMETERS if name in changes), None):
-        raise bad_body(f"found the attribute {excluded}, which a toxic does not have")
+        raise bad_body(f"toxics do not support the attribute {excluded}")
     attributes = {**toxic.attributes, **changes}
     try:
         parse_model_or_raise(FAULTS[toxic.type].parameters, attributes)

@@ -180,7 +180,7 @@ async def test_guessing_is_counted_and_a_good_token_is_served_meanwhile(
 @pytest.mark.parametrize("wrong", ["\n", "\u00a0", " "])
 def test_a_token_that_was_damaged_on_its_way_is_refused_and_not_shown(place: int, wrong: str) -> None:
     token = new_api_token().text
-    with pytest.raises(UsageError, match="no API token") as caught:
+    with pytest.raises(UsageError, match="not an API token") as caught:
         Credentials.of(f"{token[:place]}{wrong}{token[place:]}@{'0' * 64}")
     assert token[-20:] not in str(caught.value)
 

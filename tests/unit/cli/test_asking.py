@@ -74,7 +74,7 @@ async def test_a_problem_of_typed_words_is_told_in_these_words(served: ServedPee
 
 async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: ServedPeers, ask: AsyncCliRunner) -> None:
     unnamed = await ask("fault", "inject", "latency", "--dry-run")
-    assert (unnamed.code, "expected one or more of node-1, node-2, node-3" in unnamed.err) == (2, True)
+    assert (unnamed.code, "choose one or more of node-1, node-2, node-3" in unnamed.err) == (2, True)
     done = await ask("fault", "inject", "latency", "--node", "node-2", "--dry-run")
     assert (done.code, "runs on node-2; " in done.out) == (0, True), done.err
     assert not served.peers[0].state.tasks

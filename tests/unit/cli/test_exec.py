@@ -58,7 +58,7 @@ def test_all_ports_of_a_host_are_at_one_address(
         monkeypatch.setattr(program, "call_peer", lambda *_, found=found, **__: found)
         done = raftchaos("exec", "--", "true")
         assert done.code == code
-        assert code == 0 or "found proxies for api.pay.test at 127.1.0.1 and at 127.1.0.2" in done.err
+        assert code == 0 or "api.pay.test must share one address, but listen at 127.1.0.1 and at 127.1.0.2" in done.err
     assert become[1] == {"api.pay.test": "127.1.0.1"}
 
 

@@ -76,7 +76,7 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
     problem = json.loads(done.out)
     (other,) = problem["details"]["others"]
     assert other.startswith("slower-payments-")
-    assert f"so do {other}" in problem["hint"]
+    assert f"also still running: {other}" in problem["hint"]
 
 
 async def test_a_wait_whose_peers_are_gone_says_that_the_task_goes_on(
@@ -199,7 +199,7 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
     ]
     assert [suite.name for suite in JUnitXml.fromstring(reports.read_bytes())] == ["slow-payments", "slower-payments"]
     refused = await ask("run", str(tmp_path), "--report", str(tmp_path / "report.html"))
-    assert (refused.code, "JUnit (.xml) can hold all" in refused.err) == (2, True)
+    assert (refused.code, "use JUnit (.xml)" in refused.err) == (2, True)
 
 
 async def test_two_orchestrations_together(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
@@ -271,8 +271,8 @@ async def test_a_task_is_found_by_the_beginning_of_its_id(
 ) -> None:
     first, second = [json.loads((await ask("run", experiment, "-o", "json")).out)["tasks"][0]["id"] for _ in range(2)]
     several = await ask("task", "cancel", "slow-")
-    assert (several.code, "found 2 tasks that begin with 'slow-'" in several.err) == (2, True)
-    assert "found 2 tasks that begin with 'slow-'" in (await ask("analytics", "impact", "slow-")).err
+    assert (several.code, "2 task ids begin with 'slow-'" in several.err) == (2, True)
+    assert "2 task ids begin with 'slow-'" in (await ask("analytics", "impact", "slow-")).err
     assert json.loads((await ask("task", "show", "slow-payments", "-o", "json")).out)["id"] in (first, second)
     done = await ask("task", "cancel", next(filter(lambda part: not second.startswith(part), accumulate(first))))
     assert done.code == 0, done.err

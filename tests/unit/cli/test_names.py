@@ -37,7 +37,7 @@ async def cancel(tasks: Tasks, said: str) -> list[str]:
 async def test_the_only_task_that_begins_so_is_meant() -> None:
     assert await cancel(Tasks("latency-1a", "latency-2b"), "latency-2") == ["latency-2b"]
     assert await cancel(Tasks("latency-1", "latency-1a"), "latency-1") == ["latency-1"]
-    with pytest.raises(UsageError, match="found 2 tasks that begin with"):
+    with pytest.raises(UsageError, match="2 task ids begin with"):
         await cancel(Tasks("latency-1a", "latency-2b"), "latency")
 
 

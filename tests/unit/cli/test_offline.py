@@ -71,8 +71,8 @@ def test_validate_as_json_and_yaml(raftchaos, tmp_path: Path) -> None:  # type: 
     ("arguments", "message"),
     [
         (["ci", "--single"], "--single applies only to join tokens"),
-        (["ci", "--join"], "found both a NAME and --join"),
-        ([], "found neither a NAME nor --join"),
+        (["ci", "--join"], "NAME and --join cannot be used together"),
+        ([], "either NAME or --join is required"),
     ],
 )
 def test_token_create_names_the_wrong_argument(raftchaos, arguments: list[str], message: str) -> None:  # type: ignore[no-untyped-def]

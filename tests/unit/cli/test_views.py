@@ -385,7 +385,7 @@ def test_what_stayed_after_a_fault_has_its_interval() -> None:
     """-25.7 ms alone looks as if the fault had made the service faster."""
     one = Impact("latency_p95", "ms", Estimate(270.0), "interruptedTimeSeries", "+270 ms p95")
     assert format_lasting_effect(one) == ""
-    assert format_lasting_effect(replace(one, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % -60 to 9)"
+    assert format_lasting_effect(replace(one, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % CI: -60 to 9)"
     assert format_lasting_effect(replace(one, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
 
 

@@ -125,7 +125,9 @@ def test_its_report_has_the_counts_of_each_arm() -> None:
     summary = summarize_search(view)
     assert summary
     assert "only b down: 0 of " in summary.weak_spots[0].evidence
-    assert "held: 2 single faults: the steady state held while all requests had it" in summary_lines(summary)
+    assert "held: 2 single faults: the steady state held while each was applied to all requests" in summary_lines(
+        summary
+    )
     assert not summary.risk
 
 

@@ -138,7 +138,7 @@ def test_nobody_who_has_searched_for_the_limit_is_told_to() -> None:
 
 def test_the_name_of_a_file_says_the_format() -> None:
     assert {format_for_path(Path(f"a.b{ending}")) for ending in FORMATS.values()} == set(FORMATS)
-    with pytest.raises(UsageError, match=re.escape("found the file 'report.pdf'")):
+    with pytest.raises(UsageError, match=re.escape("unknown report format for 'report.pdf'")):
         format_for_path(Path("report.pdf"))
 
 
