@@ -10,7 +10,7 @@ spec:
     percent: 50                   # of the active nodes, rounded up; or names, selector, count
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
     - name: most payments work
-      type: traffic               # what the proxies of all nodes see anyway
+      type: traffic               # watches the real traffic through the proxies of all nodes
       expect: {errorShareBelow: 0.3}
   steps:
     - name: slow payments
@@ -24,10 +24,10 @@ spec:
       scenario: http_error
       durationSeconds: 30
       delayBeforeSeconds: 10      # time to settle after the step before
-      continueOnFailure: true     # continue although a node was lost
+      continueOnFailure: true     # continue even if a node is lost
       parameters:
         statusCodes: [500, 503]
         probability: 0.2          # every fifth request
   safety:
-    maxPercent: 67                # never more nodes under faults, whatever else runs; rounded down
-    deadlineSeconds: 600          # ends and is reverted by then at the latest
+    maxPercent: 67                # limit on the nodes with active faults, across all tasks; rounded down
+    deadlineSeconds: 600          # the task ends, and its faults are reverted, after at most this long

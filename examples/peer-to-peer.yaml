@@ -1,4 +1,4 @@
-# Each step is offered to all targets; the first to claim it run it.
+# Each step is offered to all targets; the first nodes to claim a step run it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -18,4 +18,4 @@ spec:
       scenario: http_error
       durationSeconds: 30
       parameters: {statusCode: 429, probability: 0.3}
-  seed: 7                         # of every random choice; default: a hash of the name
+  seed: 7                         # seeds every random choice; default: a hash of the name

@@ -12,7 +12,7 @@ spec:
       durationSeconds: 20
       parameters:
         probability: 0.5          # every second connection
-        afterMs: 50               # each lives this long before it is reset
+        afterMs: 50               # time until the connection is reset
     - name: calm
       scenario: latency
       durationSeconds: 10

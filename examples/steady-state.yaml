@@ -1,4 +1,4 @@
-# Does the shop survive a slow payment service? The probes check it all the time, and the task fails if it does not.
+# Does the shop survive a slow payment service? Probes check the shop throughout; if it breaks, the task fails.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -6,7 +6,7 @@ metadata:
 spec:
   description: Does checkout survive slow payments?
   steadyState:
-    - name: few requests fail     # of all that the proxies of the peers relay
+    - name: few requests fail     # among all requests that the peers' proxies relay
       type: traffic
       expect: {errorShareBelow: 0.01}
     - name: checkout answers

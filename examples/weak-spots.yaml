@@ -16,9 +16,9 @@ spec:
     faults:
       - {name: down, type: http_error, parameters: {statusCode: 503}}
       - {name: slow, type: latency, parameters: {latencyMs: 3000}}
-    atOnce: 2                     # how many faults a weak spot may need
-    known: [[payments.down]]      # accepted: not tried, and no failure
+    atOnce: 2                     # maximum number of faults in a weak spot
+    known: [[payments.down]]      # accepted weak spots: not tried, and do not fail the task
   safety:
-    customersPercent: 5           # of the requests take part
-    failedRequestsAtMost: 2000    # that the faults may cost, all together
+    customersPercent: 5           # percentage of the requests that take part
+    failedRequestsAtMost: 2000    # total number of requests that the faults may break
     deadlineSeconds: 1800

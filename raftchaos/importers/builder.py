@@ -29,7 +29,7 @@ DEFAULT_DURATION_SECONDS: Final = 60.0
 CONCURRENCY_POLICIES: Final = ("Forbid", "Allow", "Replace")
 
 _ONE_SHOT_STEP_SECONDS: Final = 1.0
-"""The duration of a step that contains only one-shot faults."""
+"""The duration of a step that contains only one-shot faults, such as killing a process."""
 _DEFAULT_DEADLINE_SECONDS: Final = 3600
 """The default deadline of an experiment. A longer experiment gets this much time on top of its steps."""
 _RECOVERY_SECONDS: Final = 60
@@ -40,7 +40,7 @@ _MAX_HICCUP_SECONDS: Final = 600
 """The longest outage that a probe may be configured to tolerate."""
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
 _LIST_ITEM_PATH: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
-"""The start of a problem's path that leads to a step, probe or hook. Such an item can be removed on its own."""
+"""The start of the path of a validation error inside a step, probe or hook, each of which can be removed on its own."""
 
 ONE_SHOT_TYPES: Final = [name for name, fault in FAULTS.items() if fault.kind == "oneShot"]
 
@@ -93,21 +93,23 @@ class ExperimentBuilder:
 
     def take_schedule(self, source: SourceNode, name: str = "schedule") -> None:
         """Consume the cron expression in the field `name` and the related scheduling fields."""
-        line = source.text(name)
-        zone, _, expression = line.partition(" ") if "TZ=" in line else ("", "", line)
+        schedule_text = source.text(name)
+        zone, _, expression = schedule_text.partition(" ") if "TZ=" in schedule_text else ("", "", schedule_text)
         if not expression:
             return
         cron_expression, is_exact = normalize_cron(expression)
         if not is_exact:
-            source.report_omission(f"no cron line can express {expression!r}; here it runs at {cron_expression!r}")
+            source.report_omission(
+                f"cron cannot express {expression!r}; the schedule was changed to {cron_expression!r}"
+            )
         deadline = source.number("startingDeadlineSeconds")
-        history = source.number("historyLimit")
+        history_limit = source.number("historyLimit")
         schedule: dict[str, Any] = {
             "cron": cron_expression,
             "timeZone": zone.rpartition("=")[2] or source.text("timezone"),
             "startingDeadlineSeconds": deadline,
             "suspend": source.flag("suspend"),
-            "historyLimit": min(int(history or 0), limits.MAX_SCHEDULE_FIRINGS),
+            "historyLimit": min(int(history_limit or 0), limits.MAX_SCHEDULE_FIRINGS),
         }
         schedule = {key: value for key, value in schedule.items() if value}
         self.spec["schedule"] = cron_expression if len(schedule) == 1 else schedule
@@ -115,7 +117,7 @@ class ExperimentBuilder:
             self.spec["concurrencyPolicy"] = policy
 
     def build(self, source: SourceNode) -> list[dict[str, Any]]:
-        """Return the valid documents for this experiment, and report the invalid parts as lost.
+        """Return the valid documents for this experiment. Invalid parts are removed, and reported to the user.
 
         The result has several documents if the faults target different nodes, or both nodes and pods.
         """
@@ -132,14 +134,17 @@ class ExperimentBuilder:
         # The probes are worth keeping, so a placeholder stands in for the fault.
         if not documents and self.steady_state:
             plugin = slugify(self.name)
-            source.report_omission(f"no fault is left: write the plug-in {plugin}, or put another fault in its place")
+            source.report_omission(
+                f"no fault could be imported: write the plug-in {plugin}, or replace that placeholder with a fault"
+            )
             entry = TimelineEntry(plugin, (("custom", {"plugin": plugin}),), 0, DEFAULT_DURATION_SECONDS, {})
             documents = [document for document in [self._build_document(source, [entry], 1)] if document]
         elif not documents:
-            source.report_omission("no step is left, so there is no experiment")
+            source.report_omission("no step could be imported, so there is no experiment")
         if len(documents) > 1:
             source.report_decision(
-                f"became {len(documents)} experiments, as it is done to different nodes, or to nodes and pods"
+                f"became {len(documents)} experiments, because the faults target different nodes, or both "
+                "nodes and pods"
             )
         return documents
 
@@ -154,7 +159,10 @@ class ExperimentBuilder:
         return value.replace("{{", "{{ '{' }}{")
 
     def _build_document(self, source: SourceNode, entries: list[TimelineEntry], number: int) -> dict[str, Any] | None:
-        """Return the valid document for entries with the same nodes, or None. `number` makes its name unique."""
+        """Return a valid document for timeline entries that target the same nodes, or None if there is none.
+
+        `number` counts the experiment's documents from 1, and makes their names unique.
+        """
         nodes = entries[0].placement.get("targetNodes")
         steps = _build_steps(entries)
         step_seconds = [step["durationSeconds"] + step.get("delayBeforeSeconds", 0) for step in steps["steps"]]
@@ -225,7 +233,10 @@ def _build_steps(entries: list[TimelineEntry]) -> dict[str, Any]:
 
 
 def _expand_placement(placement: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Return one placement per combination of namespace and label values, since a step takes one of each."""
+    """Return one placement per combination of namespace and label values.
+
+    A step accepts only a single namespace, and a single value for each label.
+    """
     pods = placement.get("targetPods")
     if not pods:
         return [placement]
@@ -276,8 +287,8 @@ def repeat_faults(
 ) -> list[TranslatedFault]:
     """Return the faults with parameters that repeat them every `interval_seconds`.
 
-    A continuous fault pulses, and is active for `active_seconds` each time. It is unchanged unless that time is
-    positive and shorter than the interval.
+    A continuous fault is switched on for `active_seconds` in each interval. The fault is left unchanged unless
+    `active_seconds` is positive and shorter than the interval.
     """
     pulse = {
         "activeSeconds": tidy_number(active_seconds),
@@ -295,7 +306,7 @@ def repeat_faults(
 
 
 def hosts_parameter(names: list[str]) -> dict[str, Any]:
-    """Return the `hosts` parameter of a network fault. Without names it is omitted, which selects every host."""
+    """Return the `hosts` parameter of a network fault, or no parameter (meaning every host) if `names` is empty."""
     if not names:
         return {}
     return {"hosts": names[0] if len(names) == 1 else names}

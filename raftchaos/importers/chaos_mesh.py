@@ -41,7 +41,7 @@ from raftchaos.importers.units import parse_seconds, tidy_number
 
 _NETWORK_ACTIONS: Final = ("netem", "delay", "loss", "duplicate", "corrupt", "reorder", "partition", "bandwidth")
 _ALTERNATIVES: Final = {
-    "TimeChaos": "clock_offset, which starts a command with another clock",
+    "TimeChaos": "clock_offset, which starts a command with a shifted clock",
     "IoChaos": "disk_throttle or disk_io_load, which make a disk slow",
     "IOChaos": "disk_throttle or disk_io_load, which make a disk slow",
     "BlockChaos": "disk_throttle, which makes a disk slow",
@@ -85,7 +85,9 @@ def add_resource(
     if not duration:
         duration = DEFAULT_DURATION_SECONDS
         if not all(type_ in ONE_SHOT_TYPES for type_, _ in faults):
-            spec.report_decision(f"lasts until it is deleted; here {DEFAULT_DURATION_SECONDS:g} s")
+            spec.report_decision(
+                f"lasts until it is deleted in Chaos Mesh; the imported fault lasts {DEFAULT_DURATION_SECONDS:g} s"
+            )
     experiment.add_faults(name, faults, start, duration, placement)
     return start + duration
 
@@ -93,7 +95,10 @@ def add_resource(
 def translate_spec(
     kind: str, spec: SourceNode, namespace: str
 ) -> tuple[list[TranslatedFault], dict[str, Any], float | None]:
-    """Return a resource's faults, placement and duration in seconds. None means "until it is deleted"."""
+    """Return a resource's faults, placement and duration in seconds.
+
+    A duration of None means that the faults last until the resource is deleted.
+    """
     duration = spec.seconds("duration", "duration_seconds")
     interval = sub_minute_interval(spec.peek("scheduler"), "cron")
     if kind == "PhysicalMachineChaos":
@@ -119,8 +124,12 @@ def sub_minute_interval(scheduler: object, name: str) -> float:
 
     Return 0 if the field `name` holds no interval, or an interval of a minute or more.
     """
-    line = scheduler.get(name) if isinstance(scheduler, Mapping) else None
-    interval = parse_seconds(line) if isinstance(line, str) and line.strip().startswith("@every") else None
+    schedule_text = scheduler.get(name) if isinstance(scheduler, Mapping) else None
+    interval = (
+        parse_seconds(schedule_text)
+        if isinstance(schedule_text, str) and schedule_text.strip().startswith("@every")
+        else None
+    )
     return interval if interval and interval < 60 else 0
 
 
@@ -129,7 +138,7 @@ def translate_network_chaos(spec: SourceNode, namespace: str) -> list[Translated
     affects_incoming = spec.peek("direction") in ("from", "both")
     endpoints = take_remote_endpoints(spec, namespace)
     spec.expect_value(
-        "scope", "pod", otherwise="only the traffic of the pods; that of whole nodes is done to `targetNodes`"
+        "scope", "pod", otherwise="only the pods' traffic is affected; use `targetNodes` to affect whole nodes"
     )
     faults = _translate_network_action(spec)
     if affects_incoming and any(type_ == "network_delay" for type_, _ in faults):
@@ -197,13 +206,13 @@ def _translate_pod_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     action = spec.choice("action", ("pod-kill", "pod-failure", "container-kill"))
     if action == "pod-kill":
         return [("pod_kill", {"graceSeconds": spec.number("gracePeriod") or 0})]
-    spec.expect_value("gracePeriod", 0, otherwise="only pod-kill has a grace period, there and here")
+    spec.expect_value("gracePeriod", 0, otherwise="only pod-kill has a grace period, as in Chaos Mesh")
     return [("pod_failure" if action == "pod-failure" else "process_kill", {})] if action else []
 
 
 def _translate_stress_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     if arguments := spec.text("stressngStressors"):
-        spec.report_approximated("`stressngStressors` takes its place, there and here", "stressors")
+        spec.report_approximated("overridden by `stressngStressors`, as in Chaos Mesh", "stressors")
         return _translate_stress_ng(spec, arguments)
     faults: list[TranslatedFault] = []
     stressors = spec.child("stressors")
@@ -213,7 +222,7 @@ def _translate_stress_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
         faults += translate_cpu_stressor(cpu)
     if "size" in memory or "workers" in memory:
         faults.append(("memory_pressure", memory_pressure_parameters(memory)))
-    memory.expect_value("oomScoreAdj", 0, otherwise="which process the kernel kills first is not changed")
+    memory.expect_value("oomScoreAdj", 0, otherwise="raftchaos does not adjust the OOM score")
     return faults
 
 
@@ -224,7 +233,7 @@ def _translate_stress_ng(spec: SourceNode, arguments: str) -> list[TranslatedFau
             f"{arguments!r} has no equivalent; the nearest are cpu_load, memory_pressure and disk_io_load"
         )
     elif untranslated:
-        spec.report_omission(f"of the command, {' '.join(untranslated)[:80]!r} is not carried over")
+        spec.report_omission(f"the stress-ng arguments {' '.join(untranslated)[:80]!r} are not carried over")
     return faults
 
 
@@ -235,49 +244,58 @@ def _translate_http_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     if (code := _take_status_code(spec, direction)) is not None:
         match["status"] = int(code)
     headers = spec.mapping("request_headers")
-    common: dict[str, Any] = {"port": port}
+    common_parameters: dict[str, Any] = {"port": port}
     match = {name: value for name, value in match.items() if value and value != "*"}
     if match or headers:
-        common["match"] = {**match, **({"header": headers} if headers else {})}
+        common_parameters["match"] = {**match, **({"header": headers} if headers else {})}
     if percent := spec.number("percent", "percentage"):  # Chaos Mesh has no such field, but authors expect one.
-        common["probability"] = percent / 100
+        common_parameters["probability"] = percent / 100
     faults: list[TranslatedFault] = []
     if spec.flag("abort"):
-        faults.append(("http_abort", common))
+        faults.append(("http_abort", common_parameters))
         if direction == "upstream":
             spec.report_decision("the service gets the request, and the connection breaks during its response", "abort")
     if delay := spec.seconds("delay"):
-        faults.append(("latency", {**common, "latencyMs": tidy_number(1000 * delay), "direction": direction}))
+        faults.append(
+            ("latency", {**common_parameters, "latencyMs": tidy_number(1000 * delay), "direction": direction})
+        )
     for rewrite in (spec.child("replace"), spec.child("patch")):
-        faults += _translate_http_rewrite(rewrite, common, direction)
-    spec.report_lost("requests are chosen by their own headers or by the status of the response", "response_headers")
-    spec.report_lost("only a proxy that ends TLS can do this: `raftchaos proxy add`", "tls")
+        faults += _translate_http_rewrite(rewrite, common_parameters, direction)
+    spec.report_lost(
+        "faults can match request headers and the response status, but not response headers", "response_headers"
+    )
+    spec.report_lost("this needs a proxy that terminates TLS: see `raftchaos proxy add`", "tls")
     return faults
 
 
 def _take_status_code(source: SourceNode, direction: str) -> float | None:
     if direction == "upstream":
-        source.report_approximated("a request has no status, there or here", "code")
+        source.report_approximated("requests have no status code, so this has no effect in Chaos Mesh either", "code")
     return source.number("code")
 
 
-def _translate_http_rewrite(rewrite: SourceNode, common: dict[str, Any], direction: str) -> list[TranslatedFault]:
+def _translate_http_rewrite(
+    rewrite: SourceNode, common_parameters: dict[str, Any], direction: str
+) -> list[TranslatedFault]:
     """Translate the `replace` or `patch` section of an HTTPChaos into an http_modify fault."""
     changes: dict[str, Any] = {}
     rewrite.report_lost(
-        "requests are not sent elsewhere; the nearest is http_modify, upstream", "path", "method", "queries"
+        "requests cannot be rerouted; the nearest is http_modify with `direction: upstream`",
+        "path",
+        "method",
+        "queries",
     )
     if (code := _take_status_code(rewrite, direction)) is not None:
         changes["statusCode"] = code
     if "headers" in rewrite:
         if rewrite.path[-1] == "patch":
-            rewrite.report_decision("headers of the same name are replaced, not added to", "headers")
+            rewrite.report_decision("existing headers of the same name are replaced rather than appended to", "headers")
         changes["setHeaders"] = _take_headers(rewrite)
     if isinstance(rewrite.peek("body"), dict):
         patch = rewrite.child("body")
-        patch.expect_value("type", "JSON", otherwise="a patch is JSON")
+        patch.expect_value("type", "JSON", otherwise="only JSON patches are supported")
         body = patch.take("value")
-        patch.report_omission("the whole body is replaced, not merged with that of the service")
+        patch.report_omission("the whole body is replaced, not merged with the original body")
     elif isinstance(body := rewrite.take("body"), str):
         try:
             body = base64.b64decode(body, validate=True).decode()
@@ -285,7 +303,7 @@ def _translate_http_rewrite(rewrite: SourceNode, common: dict[str, Any], directi
             rewrite.report_omission("the body is not base64-encoded text; it was copied unchanged")
     if body is not None:
         changes["body"] = body
-    return [("http_modify", {**common, **changes, "direction": direction})] if changes else []
+    return [("http_modify", {**common_parameters, **changes, "direction": direction})] if changes else []
 
 
 def _take_headers(source: SourceNode) -> dict[str, str]:
@@ -299,7 +317,10 @@ def _take_headers(source: SourceNode) -> dict[str, str]:
 
 
 def _translate_dns_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
-    """Translate a DNSChaos that fails every lookup. Any other is reported, because dns_failure would break more."""
+    """Translate a DNSChaos that fails every lookup.
+
+    Any other DNSChaos is reported as lost, because dns_failure would break more lookups than the original does.
+    """
     action = spec.choice("action", ("error", "random", "static"))
     patterns = spec.texts("patterns", "domainNamePatterns") or ["*"]
     if action != "error" or "*" not in patterns:
@@ -319,7 +340,7 @@ POD_TRANSLATORS: Final[dict[str, Callable[[SourceNode, str], list[TranslatedFaul
     "HTTPChaos": _translate_http_chaos,
     "DNSChaos": _translate_dns_chaos,
 }
-"""The translator for each kind of resource that targets pods. It takes the spec and the namespace."""
+"""The translator for each kind of resource that targets pods. A translator takes the spec and the namespace."""
 
 
 CHAOS_KINDS: Final = (*POD_TRANSLATORS, "PhysicalMachineChaos", *_ALTERNATIVES, "JVMChaos", "KernelChaos")
@@ -331,7 +352,7 @@ def report_standalone_status_check(source: SourceNode) -> list[dict[str, Any]]:
     name, _ = take_name_and_namespace(source, "status-check")
     if probe := translate_status_check(source.child("spec"), name):
         source.report_omission(
-            f"a check is not an experiment; add this probe to the `steadyState` of one: {json.dumps(probe)}"
+            f"a check is not an experiment; add this probe to an experiment's `steadyState`: {json.dumps(probe)}"
         )
     return []
 
@@ -362,7 +383,9 @@ def translate_status_check(spec: SourceNode, name: str) -> dict[str, Any] | None
         "successThreshold": spec.number("successThreshold"),
     }
     spec.expect_value("type", "HTTP", otherwise="only HTTP checks can be imported")
-    spec.report_approximated("a probe runs as long as its phases last", "duration")
+    spec.report_approximated(
+        "a probe has no duration of its own; it runs throughout the phases in `during`", "duration"
+    )
     spec.ignore(IgnoredField.HISTORY)
     runs_once = spec.choice("mode", ("Synchronous", "Continuous")) == "Synchronous"
     return {

@@ -1,6 +1,7 @@
 """The translator for Chaos Mesh's PhysicalMachineChaos, whose machines correspond to raftchaos nodes.
 
-The helpers for rates, stressors and packet correlation also serve the resources that target pods.
+The translators for pods also use this module's helpers for rates, stressors and packet correlation. A *placement* is
+the set of step fields that select the targets, here `targetNodes`.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
         nodes["selector"] = {name: str(value) for name, value in labels.items()}
     if addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
         nodes = {**quantity, "names": addresses}
-        spec.report_omission(f"nodes are chosen by their names, not by addresses: is {', '.join(addresses)} right?")
+        spec.report_omission(f"nodes are selected by name, not by address: check the names {', '.join(addresses)}")
     return {"targetNodes": nodes} if nodes else {}
 
 
@@ -81,11 +82,14 @@ def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
 
 
 def report_correlation(settings: SourceNode) -> None:
-    """Report a `correlation` between packets. Call this before `latency` and `jitter` are consumed."""
+    """Report that a `correlation` between packets is not carried over.
+
+    Call this before `latency` and `jitter` are consumed.
+    """
     if "latency" in settings and not parse_seconds(settings.peek("jitter")):
-        settings.report_approximated("without jitter a correlation changes nothing", "correlation")
+        settings.report_approximated("a correlation has no effect without jitter", "correlation")
     settings.expect_value(
-        "correlation", 0, otherwise="packets are affected independently of each other, without `correlation`"
+        "correlation", 0, otherwise="`correlation` is not supported: packets are affected independently of each other"
     )
 
 
@@ -103,8 +107,8 @@ def _take_packet_filter(settings: SourceNode) -> dict[str, Any]:
         if (value := settings.text(name)) not in ("", "all"):
             parameters[parameter_name] = value
     for name, parameter_name in (("egress-port", "ports"), ("source-port", "localPorts")):
-        if numbers := settings.texts(name):
-            parameters[parameter_name] = ports_parameter(numbers)
+        if port_texts := settings.texts(name):
+            parameters[parameter_name] = ports_parameter(port_texts)
     report_correlation(settings)
     return parameters
 
@@ -135,15 +139,15 @@ def _translate_process(settings: SourceNode) -> list[TranslatedFault]:
     parameters: dict[str, Any] = {"name": settings.text("process")}
     signal_number = settings.number("signal")
     if parameters["name"].isdecimal():
-        settings.report_lost("processes are selected by their names, not their numbers")
+        settings.report_lost("processes are selected by name, not by PID")
         return []
     if signal_number == signal.SIGSTOP:
-        settings.report_approximated("the processes continue afterwards; no command is run", "recoverCmd")
+        settings.report_approximated("the processes are resumed automatically; the command is not run", "recoverCmd")
         return [("process_pause", parameters)]
     if signal_number is not None and int(signal_number) in set(signal.Signals):
         parameters["signal"] = signal.Signals(int(signal_number)).name
     elif signal_number is not None:
-        settings.report_omission(f"there is no signal {signal_number:g}; here it is SIGKILL")
+        settings.report_omission(f"there is no signal {signal_number:g}; SIGKILL is used instead")
     settings.report_lost(
         "processes are not started again; the nearest is process_restart with a `command`", "recoverCmd"
     )
@@ -155,7 +159,7 @@ def _translate_disk_fill(settings: SourceNode) -> list[TranslatedFault]:
 
 
 def _translate_disk_payload(settings: SourceNode) -> list[TranslatedFault]:
-    settings.report_approximated("the disk is busy for the whole step, not for this many bytes", "size")
+    settings.report_approximated("the size is ignored: the disk is kept busy for the whole step", "size")
     workers = settings.number("payload-process-num") or 1
     return [("disk_io_load", {"path": _take_directory(settings), "workers": workers})]
 
@@ -164,7 +168,7 @@ def _take_directory(settings: SourceNode) -> str:
     path = settings.text("path", default="/tmp")
     directory = path.rpartition("/")[0] or path
     if directory != path:
-        settings.report_decision(f"a file of its own is used, in {directory}", "path")
+        settings.report_decision(f"raftchaos creates its own file in {directory}", "path")
     return directory
 
 
@@ -195,7 +199,7 @@ _ACTION_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFault
 }
 
 _ALTERNATIVES: Final = {
-    "clock": "clock_offset, which starts a command with another clock",
+    "clock": "clock_offset, which starts a command with a shifted clock",
     "http": "a proxy of the node with faults such as latency or http_abort",
     "network": "`load`, which sends requests",
     "network-dns": "dns_failure, which makes every lookup fail",

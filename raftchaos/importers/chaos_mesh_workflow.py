@@ -51,14 +51,14 @@ def _add_workflow(experiment: ExperimentBuilder, spec: SourceNode, namespace: st
     workflow.assign_probe_phases()
     for name, template in templates.items():
         if "name" in template:  # Visiting a template consumes its name.
-            template.report_lost(f"{name} is never run here")
+            template.report_lost(f"the template {name} is never run, so it was not imported")
 
 
 def _field_name_for_kind(kind: str) -> str:
     """Return the name of the field that holds a kind's spec: `networkChaos`, `ioChaos` or `jvmChaos`."""
-    capitals = len(kind) - len(kind.lstrip("ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
+    leading_capital_count = len(kind) - len(kind.lstrip("ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
     # The last of several leading capitals begins the next word.
-    prefix_length = max(1, capitals - 1)
+    prefix_length = max(1, leading_capital_count - 1)
     return kind[:prefix_length].lower() + kind[prefix_length:]
 
 
@@ -86,7 +86,7 @@ class _WorkflowWalker:
             or self._visit_count > _MAX_TEMPLATE_VISITS
             or len(self._experiment.timeline) > limits.MAX_STEPS
         ):
-            self._spec.report_omission(f"the workflow is too long or too deep from {name!r} on")
+            self._spec.report_omission(f"the workflow is too long or too deep; it was cut off at {name!r}")
             return start
         template = self._templates[name].fresh_copy()
         template.take("name")  # The name was used to look up the template.
@@ -103,7 +103,9 @@ class _WorkflowWalker:
             end = start
             for child in template.texts("children", "tasks"):
                 if max_seconds is not None and end >= start + max_seconds:
-                    template.report_decision(f"the deadline is over before {child!r} begins, there and here")
+                    template.report_decision(
+                        f"the deadline passes before {child!r} begins, so it would not run in Chaos Mesh either"
+                    )
                     break
                 end = self.visit(child, end, None if max_seconds is None else start + max_seconds - end, depth + 1)
             return end
@@ -117,15 +119,18 @@ class _WorkflowWalker:
         if kind == "Schedule":
             schedule_spec = template.child("schedule")
             kind = schedule_spec.text("type")
-            line = schedule_spec.text("schedule")
-            interval = parse_seconds(line) or DEFAULT_DURATION_SECONDS
+            schedule_text = schedule_spec.text("schedule")
+            interval = parse_seconds(schedule_text) or DEFAULT_DURATION_SECONDS
             chaos_spec = schedule_spec.child(_field_name_for_kind(kind))
-            if not line.startswith("@every"):
+            if not schedule_text.startswith("@every"):
                 schedule_spec.report_omission(
-                    f"within an experiment {line!r} became every {DEFAULT_DURATION_SECONDS:g} s"
+                    f"a step cannot follow the schedule {schedule_text!r}; the fault repeats every "
+                    f"{DEFAULT_DURATION_SECONDS:g} s"
                 )
             schedule_spec.report_approximated(
-                "the fault is repeated on time, and never twice at once", "concurrencyPolicy", "startingDeadlineSeconds"
+                "not needed: repetitions always start on time and never overlap",
+                "concurrencyPolicy",
+                "startingDeadlineSeconds",
             )
             schedule_spec.ignore(IgnoredField.HISTORY)
             faults, placement, active_seconds = chaos_mesh.translate_spec(kind, chaos_spec, self._namespace)
@@ -161,7 +166,8 @@ class _WorkflowWalker:
         for earlier_probe in self._experiment.steady_state:
             if earlier_probe["parameters"] == probe["parameters"] and earlier_probe["expect"] != probe["expect"]:
                 template.report_omission(
-                    f"{name!r} expects a different response than {earlier_probe['name']!r}: it needs a file of its own"
+                    f"{name!r} expects a different response than {earlier_probe['name']!r}: move it to a "
+                    "separate experiment"
                 )
                 return 0
         self._status_checks.append((template, probe, start))

@@ -72,7 +72,7 @@ def import_text(text: str, file: str) -> ImportResult:
         if tool := _unsupported_tool(source):
             source.report_lost(migration_advice(tool))
         elif translate is None:
-            source.report_lost(f"{source.text('kind') or 'this document'} is no experiment")
+            source.report_lost(f"{source.text('kind') or 'this document'} is not an experiment")
         else:
             imported.documents += translate(source)
         source.take("kind")  # The kind was used to select the translator.
@@ -92,7 +92,7 @@ def _select_translator(source: SourceNode) -> Translator | None:
     version = source.text("apiVersion")
     kind = str(source.peek("kind"))
     if version == API_VERSION:
-        source.report_lost("this is a document of raftchaos already: `raftchaos run` takes it as it is")
+        source.report_lost("this is already a raftchaos document: pass it to `raftchaos run` unchanged")
         return lambda _: []
     if version.startswith(("chaos-mesh.org/", "pingcap.com/")) or (not version and kind in chaos_mesh.CHAOS_KINDS):
         translate: Translator = _CHAOS_MESH_TRANSLATORS.get(kind, chaos_mesh.translate)

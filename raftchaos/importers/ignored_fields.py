@@ -14,23 +14,26 @@ ALL_REMAINING: Final = "*"
 
 
 class IgnoredField(Enum):
-    """A group of ignorable fields. Each value is the reason and the space-separated field names."""
+    """A group of ignorable fields. Each value is a pair: why they can be ignored, and their space-separated names."""
 
-    DESCRIPTION = "describes it for people", "title description tags version contributions extensions"
+    DESCRIPTION = "only a description", "title description tags version contributions extensions"
     LABEL = "only a name", "name"
-    RESOURCE = "what Kubernetes or the tool notes about a resource", "apiVersion status"
-    METADATA = "what Kubernetes or the tool notes about a resource", ALL_REMAINING
+    RESOURCE = "bookkeeping by Kubernetes or the original tool", "apiVersion status"
+    METADATA = "bookkeeping by Kubernetes or the original tool", ALL_REMAINING
     AFTER_FAILURE = (
-        "whether an experiment that has failed continues; the verdict is the same",
+        "only controls whether a failed experiment continues; the verdict is the same",
         "stopOnFailure abortWithStatusCheck",
     )
-    VARIABLE = "no field names this variable", ALL_REMAINING
-    HISTORY = "how much the tool remembers", "historyLimit recordsHistoryLimit enableReporting enable_reporting"
+    VARIABLE = "no field refers to this variable", ALL_REMAINING
+    HISTORY = (
+        "a history or reporting setting of the original tool",
+        "historyLimit recordsHistoryLimit enableReporting enable_reporting",
+    )
 
-    MESH_MACHINE = "how Chaos Mesh does it", "uid fill-by-fallocate"
-    MESH_MEMORY = "the workers share the size", "workers"
+    MESH_MACHINE = "an implementation detail of Chaos Mesh", "uid fill-by-fallocate"
+    MESH_MEMORY = "the total size does not depend on the number of workers", "workers"
 
-    TOXIPROXY = "what toxiproxy says about itself", "version Logger"
+    TOXIPROXY = "information about toxiproxy itself", "version Logger"
 
     def __init__(self, reason: str, names: str) -> None:
         self.reason = reason

@@ -27,11 +27,11 @@ from raftchaos.importers.pods import parse_labels, pod_placement, take_name_and_
 from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_number, tidy_number
 
-_DISABLED_REMARK: Final = "switched off, there and here"
+_DISABLED_REMARK: Final = "disabled in the original, so it was not imported"
 _VARIABLE_PATTERN: Final = re.compile(r"\{\{\s*([\w.]+)\s*\}\}")
 _MAX_ITERATIONS: Final = 1000
 _PLACEHOLDER_HOST: Final = "set-the-hosts.invalid"
-"""A host that does not exist. It stands in for missing hosts, so that a fault cannot hit every connection."""
+"""A host that does not exist. It is used when a step names no hosts, so that the fault cannot hit every connection."""
 _POD_ONLY_FAULTS: Final = ("pod_kill", "scale")
 _FAULTS_WITH_HOSTS: Final = ("partition", "network_delay", "packet_loss")
 BUILTIN_SCENARIO_CONFIGS: Final[dict[str, dict[str, Any]]] = {
@@ -68,7 +68,9 @@ def translate_server_config(config: SourceNode) -> list[TranslatedFault]:
     for name in ("circuit_breaker", "bulkhead"):
         if name in config:
             config.report_lost(
-                "this protects their server; `assertions` check whether a circuit breaker of yours opens", name
+                "this protects the mock server and is not a fault; use `assertions` to check that your own "
+                "circuit breaker opens",
+                name,
             )
     faults: list[TranslatedFault] = []
     for name, translate_section in _SECTION_TRANSLATORS.items():
@@ -84,7 +86,7 @@ def _translate_latency_section(section: SourceNode) -> list[TranslatedFault]:
     bounds = [bound for text in section.texts("random_delay_range_ms") if (bound := parse_number(text)) is not None]
     low, high = bounds if len(bounds) == 2 else [section.number("fixed_delay_ms") or 0] * 2
     jitter = (high - low) / 2 or low * (section.number("jitter_percent") or 0) / 100
-    section.report_approximated("the range determines the delay", "jitter_percent", "fixed_delay_ms")
+    section.report_approximated("overridden by the delay range", "jitter_percent", "fixed_delay_ms")
     parameters = {"latencyMs": tidy_number((low + high) / 2), "jitterMs": tidy_number(jitter)}
     return [("latency", {**parameters, **_probability_parameter(section, "probability", 1)})]
 
@@ -119,7 +121,7 @@ def _translate_rate_limit_section(section: SourceNode) -> list[TranslatedFault]:
     per_client = section.flag("per_ip")
     per_route = section.flag("per_endpoint")
     if per_client and per_route:
-        section.report_omission("the limit is for each client, not also for each endpoint")
+        section.report_omission("the limit applies per client only, not per endpoint")
     if per_client:
         scope = "clientAddress"
     elif per_route:
@@ -134,7 +136,7 @@ def _translate_traffic_shaping_section(section: SourceNode) -> list[TranslatedFa
     if loss_percent := section.number("packet_loss_percent"):
         faults.append(("http_abort", {"probability": loss_percent / 100}))
         section.report_decision(
-            "this share of the requests is aborted: what a proxy relays has no packets", "packet_loss_percent"
+            "a proxy cannot drop packets, so this share of the requests is aborted instead", "packet_loss_percent"
         )
     if bytes_per_second := section.number("bandwidth_limit_bps"):
         faults.append(("bandwidth", {"kilobytesPerSecond": tidy_number(bytes_per_second / 1000), "sharedBy": "proxy"}))
@@ -144,7 +146,7 @@ def _translate_traffic_shaping_section(section: SourceNode) -> list[TranslatedFa
 
 
 def _probability_parameter(section: SourceNode, name: str, default: float) -> dict[str, float]:
-    """Consume a probability and return it as a fault parameter, which is omitted if it is 1."""
+    """Consume a probability and return it as a fault parameter. A probability of 1 yields no parameter."""
     probability = section.number(name)
     probability = default if probability is None else probability
     return {} if probability == 1 else {"probability": probability}
@@ -179,12 +181,12 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
     experiment.take_schedule(spec)
     _add_hooks(experiment, spec)
     if "assertions" in spec:
-        spec.report_lost("not carried over; `steadyState` says what must be true", "assertions")
+        spec.report_lost("not carried over; express these conditions in `steadyState`", "assertions")
     if spec.flag("loop_orchestration", "loopOrchestration"):
         iterations = spec.number("max_iterations", "maxIterations") or _MAX_ITERATIONS
         experiment.spec["maxIterations"] = min(int(iterations), _MAX_ITERATIONS)
     spec.report_approximated(
-        "without `loopOrchestration` it runs once, there and here", "max_iterations", "maxIterations"
+        "without `loopOrchestration` the experiment runs once, as in mockforge.io", "max_iterations", "maxIterations"
     )
     is_parallel = spec.flag("parallel")
     start = 0.0
@@ -219,7 +221,7 @@ def _add_hooks(experiment: ExperimentBuilder, spec: SourceNode) -> None:
                 experiment.hooks.append({"name": name, "at": [trigger], **translate_http_action(action)})
             else:
                 action.report_lost(
-                    "`hooks` send requests and run commands, before the first step and after the last one"
+                    "`hooks` can only send requests and run commands, before the first step or after the last one"
                 )
 
 
@@ -248,7 +250,7 @@ class _PlacementResolver:
         labels = parse_labels(service.take("selector"))
         namespace = service.text("namespace")
         service.take("name")  # The name was used to look up the service.
-        service.report_decision(f"one pod of {name} each time; `percent: 100` takes all")
+        service.report_decision(f"each step targets one pod of {name}; set `percent: 100` to target all")
         optional_fields = {**({"selector": labels} if labels else {}), **quantity}
         return {"name": name, "namespace": namespace or self._namespace, **optional_fields}
 
@@ -282,14 +284,14 @@ def _add_step(experiment: ExperimentBuilder, step: SourceNode, start: float, pla
     elif translate_scenario := _SCENARIO_TRANSLATORS.get(scenario_key):
         faults = translate_scenario(parameters)
     else:
-        step.report_lost(f"the scenario {scenario!r} is not known here; `raftchaos fault types` lists what there is")
+        step.report_lost(f"the scenario {scenario!r} is unknown; `raftchaos fault types` lists the available faults")
         return start + duration
     if faults and faults[0][0] in _POD_ONLY_FAULTS and not placement:
         step.report_omission("no pods are named: set their labels in `targetPods`")
         placement = pod_placement(step, "", "")
     elif faults and faults[0][0] in _FAULTS_WITH_HOSTS and not placement and "hosts" not in faults[0][1]:
         step.report_omission(
-            "it names neither pods nor hosts: set `hosts`, or every connection of the nodes is affected"
+            "the step names neither pods nor hosts: set `hosts`, or every connection of the nodes is affected"
         )
         faults = [(type_, {**fault_parameters, "hosts": _PLACEHOLDER_HOST}) for type_, fault_parameters in faults]
     experiment.add_faults(name, faults, start, duration, {**placement, **failure_policy})
@@ -333,7 +335,7 @@ def _translate_network_scenario(source: SourceNode) -> list[TranslatedFault]:
     names = source.texts("hosts", "targetHosts")
     for label in parse_labels(source.take("targetSelector")).values():
         names.append(label)
-        source.report_omission(f"the other end is a host here: is {label} the service of these pods?")
+        source.report_omission(f"the remote end must be a host name: check that {label} is the service of these pods")
     remote_hosts = hosts_parameter(names)
     if action == "partition":
         return [("partition", {**remote_hosts, "direction": take_direction(source)})]

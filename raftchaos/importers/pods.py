@@ -31,7 +31,9 @@ def take_name_and_namespace(source: SourceNode, default: str) -> tuple[str, str]
     namespace = metadata.text("namespace")
     annotations = metadata.child("annotations")
     annotations.expect_value(
-        "experiment.chaos-mesh.org/pause", False, otherwise="it is paused there; here it runs when it is submitted"
+        "experiment.chaos-mesh.org/pause",
+        False,
+        otherwise="paused in Chaos Mesh, but the imported experiment runs as soon as it is submitted",
     )
     annotations.ignore(IgnoredField.METADATA)
     metadata.ignore(IgnoredField.METADATA)
@@ -39,10 +41,10 @@ def take_name_and_namespace(source: SourceNode, default: str) -> tuple[str, str]
 
 
 def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str], **quantity: int) -> dict[str, Any]:
-    """Return the placement for the pods that have `labels`. Without labels, it selects no pod.
+    """Return the placement for the pods that have `labels`. Without labels, the placement selects no pod.
 
     If there are several namespaces or label values, a percentage applies to each of them. A count applies only to the
-    first, and the others are reported as lost.
+    first namespace or value, and the others are reported as not carried over.
 
     Args:
         labels: A mapping, or a selector such as `app=shop,tier=web`.
@@ -55,7 +57,7 @@ def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str
             fields[name] = first
             if others:
                 source.report_omission(
-                    f"only pods with {name}={first}; a step of its own can do the same to {others[0]}"
+                    f"only pods with {name}={first} are targeted; add a separate step for {others[0]}"
                 )
     return {"targetPods": target_pods}
 
@@ -88,23 +90,23 @@ def take_chaos_mesh_placement(spec: SourceNode, namespace: str) -> dict[str, Any
     selector = spec.child("selector")
     if "labelSelectors" in spec:  # Authors often indent this field one level too little.
         selector.put("labelSelectors", spec.take("labelSelectors"))
-    fields = selector.child("fieldSelectors")
-    if name := fields.text("metadata.name"):
+    field_selectors = selector.child("fieldSelectors")
+    if name := field_selectors.text("metadata.name"):
         selector.put("pods", dict.fromkeys(selector.texts("namespaces", "namespace") or [namespace], name))
-    if node := fields.text("spec.nodeName"):
+    if node := field_selectors.text("spec.nodeName"):
         selector.put("nodes", [node])
     quantity = take_quantity(spec, "one")
-    by_name = selector.mapping("pods")
-    if by_name:
+    names_by_namespace = selector.mapping("pods")
+    if names_by_namespace:
         for unused_field in selector.remaining_names:
-            selector.report_approximated("the pods are named, so this selects nothing", unused_field)
-        placement = _placement_by_name(selector, by_name, quantity)
+            selector.report_approximated("the pods are listed by name, so this selector has no effect", unused_field)
+        placement = _placement_by_name(selector, names_by_namespace, quantity)
     else:
-        placement = _placement_by_labels(selector, namespace, quantity, complete=not fields.remaining_names)
+        placement = _placement_by_labels(selector, namespace, quantity, complete=not field_selectors.remaining_names)
     if names := spec.texts("containerNames"):
         placement["targetPods"]["container"] = names[0]
         if names[1:]:
-            spec.report_omission(f"only the container {names[0]}, not {', '.join(names[1:])}")
+            spec.report_omission(f"only the container {names[0]} is targeted, not {', '.join(names[1:])}")
     return placement
 
 
@@ -114,7 +116,7 @@ def _placement_by_name(
     """Return the placement for pods that are listed by namespace and name. Only the first namespace is used."""
     (namespace, names), *others = by_name.items()
     if others:
-        selector.report_omission(f"only the pods of {namespace}; a step of its own can do the same in {others[0][0]}")
+        selector.report_omission(f"only the pods of {namespace} are targeted; add a separate step for {others[0][0]}")
     pod_names = [str(name) for name in (names if isinstance(names, list) else [names])]
     if quantity == {"percent": 100} or len(pod_names) == 1:
         quantity = {}
@@ -126,7 +128,7 @@ def _placement_by_name(
 def _placement_by_labels(
     selector: SourceNode, namespace: str, quantity: Mapping[str, int], *, complete: bool
 ) -> dict[str, Any]:
-    """Return the placement for pods that are selected by their labels and by those of their nodes.
+    """Return the placement for pods that are selected by pod labels and node labels.
 
     Args:
         complete: False if the source document has further criteria that could not be translated.
@@ -138,7 +140,7 @@ def _placement_by_labels(
         node_labels[_HOSTNAME_LABEL] = node_names[0]
     if node_names[1:]:
         selector.report_omission(
-            f"only the pods on {node_names[0]}; a step of its own can do the same on {node_names[1]}"
+            f"only the pods on {node_names[0]} are targeted; add a separate step for {node_names[1]}"
         )
     labels, labels_complete = _take_labels(selector)
     placement = pod_placement(selector, labels, namespaces, **quantity)
@@ -155,23 +157,25 @@ def take_quantity(spec: SourceNode, default_mode: str) -> dict[str, int]:
     """Consume the `mode` and `value` of a Chaos Mesh resource, and return the quantity."""
     mode = spec.choice("mode", ("one", "all", "fixed", "fixed-percent", "random-max-percent"), default_mode)
     if mode in ("one", "all"):
-        spec.report_approximated(f"the mode {mode} has no value, there or here", "value")
+        spec.report_approximated(f"the mode {mode} takes no value, as in Chaos Mesh", "value")
         return {"percent": 100} if mode == "all" else {}
     count = int(spec.number("value") or 1)
     if mode == "random-max-percent":
-        spec.report_decision(f"always {count} % of them, not a random share up to that", "mode")
+        spec.report_decision(f"always targets {count} %, not a random share of up to {count} %", "mode")
     return {"count": count} if mode == "fixed" else percent_quantity(spec, count, "value")
 
 
 def percent_quantity(source: SourceNode, percent: float, name: str) -> dict[str, int]:
     """Return the quantity for a percentage of pods or nodes, with a remark on the field `name` about rounding."""
     if percent < 100:
-        source.report_decision(f"{percent:g} % are rounded down there, and up here: this may be one more", name)
+        source.report_decision(
+            f"{percent:g} % is rounded down in Chaos Mesh but up in raftchaos, which may add one target", name
+        )
     return {"percent": int(percent)}
 
 
 def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
-    """Consume a selector's labels. Return them, and whether they express the whole selection."""
+    """Consume a selector's labels. Return the labels, and whether they capture all of the selector's criteria."""
     label_selectors = selector.take("labelSelectors")
     labels = parse_labels(label_selectors)
     complete = bool(labels or not label_selectors)
@@ -180,13 +184,13 @@ def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
         if (operator := rule.text("operator")) == "In" and values:
             labels[rule.text("key")] = values if values[1:] else values[0]
         else:
-            rule.report_lost(
-                f"pods are selected by the values of labels, not by {operator}; without it, more are selected"
-            )
+            rule.report_lost(f"the operator {operator} is not supported; without this rule, more pods are selected")
             complete = False
     selector.expect_value("podPhaseSelectors", ["Running"], otherwise="only running pods are selected")
     if "annotationSelectors" in selector:
-        selector.report_lost("pods are selected by labels and names only; this selects more", "annotationSelectors")
+        selector.report_lost(
+            "pods are selected by labels and names only, so more pods may match", "annotationSelectors"
+        )
         complete = False
     for name in [name for name in selector.remaining_names if isinstance(selector.peek(name), str)]:
         labels[name] = selector.text(name)  # Authors often indent labels one level too little.
@@ -194,7 +198,7 @@ def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
 
 
 def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str, Any]) -> list[TranslatedFault]:
-    """Store the `port` of HTTP faults in `placement`, and return the faults without it."""
+    """Move the `port` parameter of HTTP faults into `placement`, and return the faults without that parameter."""
     if faults:
         placement["targetPods"]["port"] = faults[0][1]["port"]
     return [
@@ -213,18 +217,20 @@ def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, An
     if "target" in spec:
         host_names = hosts_by_port.setdefault(0, [])
         target = spec.child("target")
-        target.expect_value("mode", "all", otherwise="the other end is all of these pods")
+        target.expect_value("mode", "all", otherwise="the remote end always includes all of these pods")
         selector = target.child("selector")
         namespaces = selector.texts("namespaces", "namespace") or [namespace]
         label_values = list(parse_labels(selector.take("labelSelectors")).values())
         if label_values:
             names = [f"{label_values[0]}.{target_namespace}" for target_namespace in namespaces]
             host_names += names
-            selector.report_omission(f"the other end is a host here: is {', '.join(names)} the service of these pods?")
+            selector.report_omission(
+                f"the remote end must be a host name: check that {', '.join(names)} is the service of these pods"
+            )
         else:
             if not host_names:
                 host_names.append("set-the-hosts.invalid")
-            selector.report_omission("which hosts these pods have is not known here: set `hosts`")
+            selector.report_omission("the host names of these pods are unknown: set `hosts`")
     return [
         {**hosts_parameter(host_names), **({"ports": port} if port else {})}
         for port, host_names in hosts_by_port.items()

@@ -1,8 +1,8 @@
 """Parsing of other tools' YAML and JSON documents, with tracking of which fields a translator has consumed.
 
 A translator reads a document through `SourceNode`, which removes each field as it is read. Every field that remains at
-the end is reported as lost, with its line number, so even a field that raftchaos does not know is never dropped
-silently. Such a report is a *remark*. See DESIGN.md.
+the end is reported as *lost* (not carried over), with its line number, so even a field that raftchaos does not know is
+never dropped silently. Such a report is a *remark*. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class DocumentContext:
         return ()
 
     def report_decided(self, path: Path, text: str) -> None:
-        """Record a decision about the value at `path` that the user should check."""
+        """Record that the value at `path` was approximated, so that the user can check the result."""
         self.remarks.decided.setdefault(self._make_remark(path, text))
 
     def report_ignored(self, path: Path, text: str) -> None:
@@ -161,7 +161,7 @@ class SourceNode:
 
     def texts(self, *names: str) -> list[str]:
         """Consume a field as a list of strings. A single value or a comma-separated string is accepted too."""
-        return self._take_parsed(names, _as_text_list, "a list of texts") or []
+        return self._take_parsed(names, _as_text_list, "a list of strings") or []
 
     def number(self, *names: str) -> float | None:
         """Consume a field as a number, which may be quoted or have a percent sign."""
@@ -191,7 +191,7 @@ class SourceNode:
         )
 
     def expect_value(self, name: str, *values: object, otherwise: str) -> None:
-        """Consume a field silently if it has one of `values`, which describe what raftchaos does anyway.
+        """Consume a field silently if it has one of `values`, which match the fixed behavior of raftchaos.
 
         Any other value is reported as lost, with the message `otherwise`.
         """
@@ -231,7 +231,7 @@ class SourceNode:
     def fresh_copy(self) -> SourceNode:
         """Return a copy with all original fields, for a mapping that is translated more than once.
 
-        From then on the copies report unconsumed fields, and this node does not.
+        From then on, unconsumed fields are reported by the copies rather than by this node.
         """
         self._remaining_fields.clear()
         return self._add_child(self._original_fields, self.path)
@@ -264,12 +264,13 @@ class SourceNode:
         """Report that some aspect of this node could not be carried over, without consuming a field.
 
         Args:
-            about: The `name` of a mapping anywhere in the document. If it exists, the remark points to it.
+            about: The `name` of a mapping anywhere in the document. If there is such a mapping, the remark gets its
+                location instead of this node's.
         """
         self._context.report_lost((about and self._context.find_by_name(about)) or self.path, text)
 
     def report_decision(self, text: str, *names: str) -> None:
-        """Report a decision that the user should check, at the first of `names`, without consuming a field."""
+        """Report an approximation for the user to check, located at the first of `names`. No field is consumed."""
         self._context.report_decided((*self.path, *names[:1]), text)
 
     def ignore(self, *rules: IgnoredField) -> None:
@@ -359,11 +360,11 @@ class _ExpansionBudget:
         self.value_count += 1
         if self.value_count > _MAX_VALUES or depth > limits.MAX_DOCUMENT_DEPTH:
             self._reject(
-                f"more than {_MAX_VALUES:,} values, or {limits.MAX_DOCUMENT_DEPTH} levels, with its aliases", 1
+                f"more than {_MAX_VALUES:,} values, or {limits.MAX_DOCUMENT_DEPTH} levels, after expanding aliases", 1
             )
         self.character_count += len(value) if isinstance(value, str | bytes) else 0
         if self.character_count > _MAX_CHARACTERS:
-            self._reject(f"more than {_MAX_CHARACTERS:,} characters, with its aliases", 1)
+            self._reject(f"more than {_MAX_CHARACTERS:,} characters after expanding aliases", 1)
         if isinstance(value, Mapping):
             return {self.expand(_key_as_text(key)): self.expand(child, depth + 1) for key, child in value.items()}
         if isinstance(value, list | tuple | set):

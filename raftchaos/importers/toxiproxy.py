@@ -17,11 +17,14 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_number
 
 _TOXIC_ONLY_PARAMETERS: Final = ("order", "data")
-"""Parameters that only toxics have. In an experiment, faults apply in the order in which they are listed."""
+"""Parameters that toxics have but the faults of an experiment do not. Those faults apply in list order."""
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
-    """Return an experiment with the equivalent faults or, if there are none, the proxies as peer configuration."""
+    """Return an experiment with the equivalent faults.
+
+    If there are no faults, return the proxies as a section of a peer's configuration file instead.
+    """
     source.ignore(IgnoredField.TOXIPROXY)
     by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
     proxy_nodes = (
@@ -42,12 +45,12 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
         proxies.append(settings)
     if not faults:
         source.report_decision(
-            "these are proxies, not experiments: for the config file of a peer (`raftchaos peer --config`)"
+            "these are proxies, not experiments: put them in a peer's config file (`raftchaos peer --config`)"
         )
         return [{"proxies": proxies}]
     for proxy, settings in zip(proxy_nodes, proxies, strict=True):
         proxy.report_decision(
-            "needed on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings)
+            "create this proxy on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings)
         )
     source.report_decision(f"toxics last until they are removed; these faults last {DEFAULT_DURATION_SECONDS:g} s")
     experiment = ExperimentBuilder("toxics")

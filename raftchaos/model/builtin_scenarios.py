@@ -45,12 +45,12 @@ BUILT_IN_SCENARIOS: Final[dict[str, tuple[ResolvedFault, ...]]] = {
 """The faults of each built-in scenario, with only those parameters that differ from the defaults."""
 
 SCENARIO_SUMMARIES: Final[dict[str, str]] = {
-    "slow-network": "300 ms more in both directions, give or take 100 ms",
+    "slow-network": "300 ms of added latency in both directions, give or take 100 ms",
     "flaky-service": "every fifth HTTP request fails with 503, the others take 200 ms longer",
     "unreliable-connections": "every fifth connection is reset after 50 ms",
     "slow_3g": "a poor mobile network: 400 kbit/s, 400 ms more per round trip",
     "fast_3g": "a mobile network: 1.6 Mbit/s down, 750 kbit/s up, 150 ms more per round trip",
-    "flaky_wifi": "8 Mbit/s down, 4 up, mostly a few ms but at times very late, one connection in twenty is reset",
+    "flaky_wifi": "8 Mbit/s down, 4 up, low latency with occasional long delays; one connection in twenty is reset",
     "dialup": "a modem: 48 kbit/s down, 32 up, 120 ms more per round trip",
     "satellite": "a geostationary satellite: 15 Mbit/s down, 3 up, 600 ms more per round trip",
 }

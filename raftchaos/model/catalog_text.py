@@ -17,12 +17,12 @@ from raftchaos.model.schema.base import FieldInfo, SpecModel, document_fields, f
 PAGE_HEADER: Final = """# The faults
 
 This page is generated from the catalogue (`make pages`); do not edit it.
-`raftchaos fault types` shows the same, and whether a machine has what a fault needs.
+`raftchaos fault types` shows the same list, and whether a machine meets each fault's requirements.
 
 A *continuous* fault lasts as long as its step. It has a lease and is reverted whatever happens to its peer. A *oneShot*
 fault happens once and has nothing to revert; it is never retried, even when it is unknown whether it happened. It
-lasts until what it ended, or what replaces that, serves again, at most as long as its step. A process that got SIGTERM
-or SIGINT is waited for until it has ended.
+lasts until its target, or the target's replacement, is serving again, but no longer than its step. After sending
+SIGTERM or SIGINT, raftchaos waits for the process to exit.
 
 """
 
@@ -41,25 +41,25 @@ _SKIPPED_PROTOCOLS: Final = {
     "skipped_kafka": "Kafka's protocol",
     "skipped_mysql": "MySQL's protocol",
     "skipped_postgresql": "PostgreSQL's protocol",
-    "skipped_not_http": "what is no HTTP",
+    "skipped_not_http": "non-HTTP traffic",
 }
-"""The counters of connections that an HTTP fault had to skip, with the protocol that they used."""
+"""Maps each counter of connections that an HTTP fault had to skip to the protocol of those connections."""
 
 _UNAFFECTED_REASONS: Final = {
     "unmatched": "not matched",
     "control": "not in the sample",
     "passed": "let through",
-    "unchanged": "of a form that not all readers take alike",
+    "unchanged": "in a form that parsers interpret differently",
 }
-"""The counters of connections and requests that a fault saw but did not affect, with the reason."""
+"""Maps each counter of traffic that a fault saw but did not affect to a phrase that says why."""
 
 _UNPARSED_REQUEST_CAUSES: Final = {
-    "unfollowed_size": "a message whose length can be read in two ways",
-    "unfollowed_lines": "a message whose lines can be read in two ways",
-    "unfollowed_long": "a head that is too long",
-    "unfollowed_other": "bytes that are no HTTP",
+    "unfollowed_size": "a message with an ambiguous length",
+    "unfollowed_lines": "a message with ambiguous line breaks",
+    "unfollowed_long": "a header section that is too long",
+    "unfollowed_other": "bytes that are not HTTP",
 }
-"""The counters of requests that passed unparsed on an HTTP connection, with the input that stopped the parser."""
+"""Maps each counter of HTTP requests that were relayed unparsed to the input that had stopped the parser."""
 
 
 _UNREADABLE_CONNECTION_CAUSES: Final = {
@@ -68,10 +68,10 @@ _UNREADABLE_CONNECTION_CAUSES: Final = {
     "unread_pinned": "whose client refused the certificate of the proxy",
     "unread_other": "with bytes that the proxy does not understand",
 }
-"""The counters of connections that a protocol fault could not read, with the cause.
+"""Maps each counter of connections that a protocol fault could not read to the cause.
 
-The clients of these connections may have sent requests that the fault should have rejected. Connections that only
-listen are counted separately, as `unread_subscribed`.
+The clients of these connections may have sent requests that the fault should have rejected. Subscriber connections,
+which only receive, are counted separately as `unread_subscribed`.
 """
 
 _DEFAULT_CLAUSE: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
@@ -116,17 +116,17 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
     if missed := describe_missed_traffic(effect):
         return missed
     if effect.get("ignored"):
-        return f"{target_text} ignores the signal, or does not take it"
+        return f"{target_text} ignores the signal, or does not accept it"
     unaffected = [
         f"{effect[counter]} {reason}" for counter, reason in _UNAFFECTED_REASONS.items() if effect.get(counter)
     ]
     if fault is not None and fault.protocol and unaffected:
-        return f"what reached {target_text} was left alone: {', '.join(unaffected)}"
+        return f"the traffic that reached {target_text} was left alone: {', '.join(unaffected)}"
     traffic = next((f"{counter}: {effect[counter]}" for counter in ("bytes", "connections") if effect.get(counter)), "")
     if fault is not None and fault.protocol and traffic:
         if fault.protocol == "http":
             return f"no request on which {fault.type} acts went through {target_text} ({traffic})"
-        return f"{fault.type} changed nothing of what went through {target_text} ({traffic})"
+        return f"{fault.type} changed none of the traffic through {target_text} ({traffic})"
     activity = "under the fault" if fault is None else fault.activity_phrase
     traffic_noun = {"http": "request", "tcp": "traffic"}.get("" if fault is None else str(fault.protocol))
     return (
@@ -137,7 +137,7 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
 
 
 def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
-    """Return those counters of an effect that report connections which the fault could not read."""
+    """Return the subset of an effect's counters that count connections which the fault could not read."""
     return {counter: effect[counter] for counter in _UNREADABLE_CONNECTION_CAUSES if effect.get(counter)}
 
 
@@ -169,8 +169,8 @@ def describe_missed_traffic(effect: Mapping[str, int]) -> str:
     causes = [(effect[counter], cause) for counter, cause in _UNPARSED_REQUEST_CAUSES.items() if effect.get(counter)]
     phrases = [f"{_count_noun(count, 'request')} after {cause}" for count, cause in causes]
     if kafka_count := effect.get("unfollowed_kafka"):
-        phrases.append(f"{kafka_count} of Kafka's messages, which were too large, or of a version that is not known")
-    return f"not followed: {', '.join(phrases)}" if phrases else ""
+        phrases.append(f"{kafka_count} of Kafka's messages, which were too large or had an unknown version")
+    return f"could not parse {', '.join(phrases)}" if phrases else ""
 
 
 def explain_protocol_mismatch(protocol: str, fault: str, proxy: str) -> str:
@@ -213,10 +213,10 @@ def _render_fault_section(
         requirement, remedy = describe_need(need)
         lines.append(f"- needs {requirement}: {remedy}")
     if fault.protocol:
-        tls_note = ", of TLS only if the proxy ends it" if fault.protocol == "http" else ""
+        tls_note = ", and on TLS only if the proxy terminates it" if fault.protocol == "http" else ""
         lines.append(f"- works on {fault.protocol} streams{tls_note}")
     if fault.parameters.supports_pods:
-        lines.append("- can be done to [pods of Kubernetes](kubernetes.md#faults-in-pods)")
+        lines.append("- can target [Kubernetes pods](kubernetes.md#faults-in-pods)")
     own_fields = [field for field in document_fields(fault.parameters) if field.key not in TIMING_PARAMETERS]
     lines += ["", *render_field_table(own_fields)] if own_fields else ["", "No parameters of its own."]
     for field in own_fields:
@@ -264,7 +264,7 @@ def _format_default(row: Mapping[str, Any]) -> str:
 
 
 def _format_description(row: Mapping[str, Any]) -> str:
-    """Return a field's description without its mention of the default, if that has a column of its own."""
+    """Return a field's description, omitting the default value if the table's default column shows it."""
     return _DEFAULT_CLAUSE.sub("", row["description"]) if _format_default(row) else row["description"]
 
 

@@ -3,8 +3,8 @@
 Only one peer computes a due time, and the result goes into the replicated log. Peers could otherwise disagree, because
 time zone rules change and libraries treat daylight saving time differently.
 
-As in Debian's cron, a daily job runs exactly once a day. If its hour is skipped, it runs just afterward, and if its
-hour is repeated, it runs the first time.
+As in Debian's cron, a daily job runs exactly once a day. If a clock change skips the job's hour, the job runs right
+after the change. If the hour is repeated, the job runs only in its first occurrence.
 """
 
 from __future__ import annotations
@@ -42,8 +42,9 @@ _SHORTEST_GAP_SECONDS: Final = 0.002  # A shorter gap could round to the same mi
 def next_due_ms(timing: ScheduleTiming, after_ms: int, name: str) -> int:
     """Return the first due time after `after_ms`, in milliseconds since the epoch, or 0 if there is none.
 
-    Random times have exponentially distributed gaps, and one that misses the window is moved to a random point in the
-    next window. They are derived from `name` and `after_ms`, so the same arguments always give the same result.
+    Random times have exponentially distributed gaps. A time outside the schedule's window (its allowed hours) is moved
+    to a random point in the next window. The randomness is seeded with `name` and `after_ms`, so the same arguments
+    always give the same result.
 
     Raises:
         ValueError: The cron line or the window is invalid, or the schedule has no time at all.
@@ -56,25 +57,30 @@ def next_due_ms(timing: ScheduleTiming, after_ms: int, name: str) -> int:
         # In a repeated hour, only the first pass counts.
         due_ms = next((time_ms for time_ms in times_ms if time_ms > after_ms), 0)
         if not due_ms:
-            raise ValueError(f"found the cron line {timing.cron!r}, which is never due")
+            raise ValueError(f"the cron line {timing.cron!r} is never due")
         return due_ms
     if not timing.mean_seconds:
-        raise ValueError("found no time")  # A mean of zero would make it due all the time.
-    gap_draw, window_draw = _uniform_pair(f"{name}/{after_ms}")
-    gap_seconds = max(-math.log(1 - gap_draw) * timing.mean_seconds, _SHORTEST_GAP_SECONDS)
+        raise ValueError(
+            "the schedule has no cron line, time or mean interval"
+        )  # A mean of zero would make it due all the time.
+    gap_random, window_random = _uniform_pair(f"{name}/{after_ms}")
+    gap_seconds = max(-math.log(1 - gap_random) * timing.mean_seconds, _SHORTEST_GAP_SECONDS)
     candidate = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
     if not timing.window:
         return _to_epoch_ms(candidate)
-    opens, closes = next(
+    window_start, window_end = next(
         interval for interval in _window_intervals(timing.window, candidate) if interval[1] > candidate
     )
-    return _to_epoch_ms(candidate if candidate >= opens else opens + window_draw * (closes - opens))
+    return _to_epoch_ms(
+        candidate if candidate >= window_start else window_start + window_random * (window_end - window_start)
+    )
 
 
 def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
-    """Return the last due time from `due_ms` to `now_ms`, since missed runs are not made up for.
+    """Return the latest due time between `due_ms` and `now_ms`. Earlier missed times are skipped.
 
-    Only a cron schedule can have missed several times. The others get their next time only after `due_ms` is handled.
+    Only a cron schedule can have missed several times. Other schedules get their next time only after `due_ms` is
+    handled.
     """
     if not timing.cron:
         return due_ms
@@ -99,13 +105,13 @@ def _cron_times(line: str, after: datetime) -> Iterator[datetime]:
     for field, (unit, size) in zip(fields.split(), _CRON_FIELD_SIZES.items(), strict=True):
         if any(step.isdigit() and int(step) > size for step in re.findall(r"/(\w+)", field)):
             raise ValueError(
-                f"found {field} for the {unit} of the cron line {line!r}, expected a step of at most {size}: no line "
-                "can express a larger one; use `meanSecondsBetween`"
+                f"found {field} for the {unit} of the cron line {line!r}, expected a step of at most {size}: cron "
+                "cannot express a larger step; use `meanSecondsBetween`"
             )
     try:
         return CronSim(fields, after)
     except CronSimError as error:
-        raise ValueError(f"found the cron line {line!r}: {error}") from None
+        raise ValueError(f"the cron line {line!r} is invalid: {error}") from None
 
 
 def _window_intervals(window: str, around: datetime) -> Iterator[tuple[datetime, datetime]]:
@@ -120,18 +126,18 @@ def _window_intervals(window: str, around: datetime) -> Iterator[tuple[datetime,
         first_day = 0
         last_day = len(_WEEKDAYS) - 1
     weekdays = {(first_day + step) % 7 for step in range((last_day - first_day) % 7 + 1)}
-    opens = timedelta(hours=int(match[3]), minutes=int(match[4]))
-    closes = timedelta(hours=int(match[5]), minutes=int(match[6]))
+    start_offset = timedelta(hours=int(match[3]), minutes=int(match[4]))
+    end_offset = timedelta(hours=int(match[5]), minutes=int(match[6]))
     day = timedelta(days=1)
-    if opens >= day or closes > day or opens == closes:
+    if start_offset >= day or end_offset > day or start_offset == end_offset:
         raise ValueError(f"found the window {window!r}, expected two different times from 0:00 to 24:00")
-    if closes < opens:  # The window spans midnight, and belongs to the day on which it opens.
-        closes += day
+    if end_offset < start_offset:  # The window spans midnight, and belongs to the day on which it opens.
+        end_offset += day
     midnight = around.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
     for day_offset in range(-1, _WINDOW_LOOKAHEAD_DAYS):  # Yesterday's window may still be open.
         day_start = midnight + day_offset * day
         if day_start.weekday() in weekdays:
-            yield day_start + opens, day_start + closes
+            yield day_start + start_offset, day_start + end_offset
 
 
 def _uniform_pair(seed: str) -> tuple[float, float]:

@@ -25,10 +25,10 @@ _RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.STEADY_STATE: "the service failed",
     InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
     InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
-    InterruptReason.BROKE: "the service did not survive it",
+    InterruptReason.BROKE: "the service did not survive the fault",
     InterruptReason.LEASE: "the node could not reach a majority, so its faults were reverted automatically",
     InterruptReason.NODE_FAILED: "the node failed, or could not reach a majority",
-    InterruptReason.RESTART: "its peer was restarted",
+    InterruptReason.RESTART: "the node's peer was restarted",
     InterruptReason.STEP_FAILED: "a step failed",
     NODE_DRAINED: "the node was drained",
     NODE_REMOVED: "the node was removed",
@@ -53,7 +53,7 @@ _CAUSES_BY_SYMPTOM: Final = {
 
 
 def explain_run_reason(run_reason: str) -> str:
-    """Return the reason of a run in plain words. An error message from its node is returned unchanged."""
+    """Spell out the keyword with which a run ended. Any other text, such as an error message, is returned as is."""
     return _RUN_REASON_TEXTS.get(run_reason, run_reason)
 
 

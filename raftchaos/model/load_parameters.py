@@ -22,9 +22,11 @@ class LoadParameters(SpecModel):
     url: Annotated[
         LoadUrl | None,
         "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed, and a status "
-        "of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.",
+        "of 400 or above is a failure. With `ledger`, it may also be a Redis, PostgreSQL or Kafka URL.",
     ] = None
-    address: Annotated[Address | None, "HOST:PORT in place of a URL: connections are made and closed."] = None
+    address: Annotated[
+        Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
+    ] = None
     requests_per_second: Annotated[
         float,
         Meta(gt=0, le=limits.MAX_LOAD_RATE),
@@ -32,9 +34,9 @@ class LoadParameters(SpecModel):
     ]
     method: Annotated[HttpToken, "Method of the requests; default GET."] = "GET"
     headers: Annotated[
-        RequestHeaders | None, "Headers of the requests by name. X-Request-ID is given to each request."
+        RequestHeaders | None, "Headers of the requests by name. Each request also gets an X-Request-ID."
     ] = None
-    body: Annotated[RequestBody | None, "Body of the requests, text, or data that is sent as JSON."] = None
+    body: Annotated[RequestBody | None, "Body of the requests: either text, or data that is sent as JSON."] = None
     ca_file: Annotated[
         FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
     ] = None
@@ -42,12 +44,13 @@ class LoadParameters(SpecModel):
     timeout_seconds: Annotated[
         float,
         Meta(gt=0, le=_MAX_REQUEST_TIMEOUT_SECONDS),
-        "Seconds after its scheduled time at which a request without a complete response fails, above 0, at most "
+        "Request timeout in seconds, from the scheduled send time to the complete response; above 0, at most "
         "60; default 5.",
     ] = 5.0
     ledger: Annotated[
         WriteAuditSpec | None,
-        "Each request writes a numbered record, and after the faults all that were confirmed must be there: `{}`, or "
+        "Write audit: each request writes a numbered record, and every confirmed record must still exist after "
+        "the faults. Either `{}` or "
         "{read, ordered, allow, retries, settleSeconds}.",
     ] = None
 
@@ -56,7 +59,7 @@ class LoadParameters(SpecModel):
             return FieldConflict("either url or address")
         has_http_fields = self.method != "GET" or self.headers or self.body is not None
         if self.url is None and has_http_fields:
-            return FieldConflict("url together with method, headers or body: nothing is sent to an address")
+            return FieldConflict("url together with method, headers or body: with `address`, no request is sent")
         if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
             return FieldConflict("`ledger: {}` together with the url of a store, and no method, headers or body")
         if self.ca_file is not None and not self.verify:
@@ -64,5 +67,5 @@ class LoadParameters(SpecModel):
         if self.ledger is None:
             return None
         if self.url is None:
-            return FieldConflict("url together with ledger: nothing is written to an address")
+            return FieldConflict("url together with ledger: with `address`, no record is written")
         return self.ledger.validate_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))

@@ -44,8 +44,8 @@ __all__ = [
 
 
 _NO_OVERRIDES: Final = VariableOverrides()
-_REDACTED_VIOLATION: Final = InvalidValue("another; those of --set are shown")
-"""The replacement for a violation whose facts could reveal the value of an environment variable."""
+_REDACTED_VIOLATION: Final = InvalidValue("a different value (pass it with --set to see the details)")
+"""The replacement for a violation whose details could reveal the value of an environment variable."""
 _ENVIRONMENT_REFERENCE: Final = rf"{FROM_ENVIRONMENT_KEY}\W+(\w+)"
 
 
@@ -58,7 +58,7 @@ def check_size(size: int, source: str) -> None:
 
 
 def load_documents(text: str | bytes, source: str) -> list[Document]:
-    """Load the documents of one file. Its steps can refer only to its own scenarios, unlike with `load_files`."""
+    """Load the documents of one file. Use `load_files` if steps refer to scenarios in other files."""
     return load_files([(source, text)])
 
 
@@ -80,17 +80,20 @@ def load_files(
     if problems.recorded and overrides.environment:
         # Load again with placeholders for the environment's values. A problem that changes depends on such a value,
         # so any part of its message may be a secret.
-        masked = Problems()
+        problems_with_placeholders = Problems()
         _load_and_validate(
-            files, VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}), masked
+            files,
+            VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}),
+            problems_with_placeholders,
         )
-        referenced = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
+        referenced_variables = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
         description = (
-            f"a value from {', '.join(f'${name}' for name in sorted(referenced & overrides.environment.keys()))}"
+            "a value from "
+            f"{', '.join(f'${name}' for name in sorted(referenced_variables & overrides.environment.keys()))}"
         )
-        safe_violations = {(problem.path, problem.violation) for problem in masked.recorded}
+        safe_violations = {(problem.path, problem.violation) for problem in problems_with_placeholders.recorded}
         for index, problem in enumerate(problems.recorded):
-            if problem not in masked.recorded:
+            if problem not in problems_with_placeholders.recorded:
                 violation = (
                     problem.violation if (problem.path, problem.violation) in safe_violations else _REDACTED_VIOLATION
                 )
@@ -167,7 +170,7 @@ class ScheduleRequest(NamedTuple):
     policy: ConcurrencyPolicy
 
     def to_schedule(self, orchestration: ResolvedOrchestration) -> Schedule:
-        """Return the schedule as the cluster stores it, without the time at which it is due next."""
+        """Return the schedule as the cluster stores it. Its next due time is not set yet."""
         spec = self.schedule
         starting_deadline = spec.starting_deadline_seconds
         history_limit = spec.history_limit
@@ -207,7 +210,7 @@ def _parse_document(data: object, origin: Origin, problems: Problems, prefix: Pa
             origin,
             prefix,
             f"more than {limits.MAX_DOCUMENT_DEPTH} levels",
-            SizeLimitExceeded("a document of a few levels"),
+            SizeLimitExceeded("a less deeply nested document"),
         )
         return None
     document = check_structure(data, origin, problems, prefix)

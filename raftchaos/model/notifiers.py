@@ -116,7 +116,7 @@ def is_secure_url(text: str) -> bool:
 
 def _validate_field(key: str, value: Any) -> Violation | None:
     if not isinstance(value, str) or not value:
-        return WrongType("a text")
+        return WrongType("a non-empty string")
     if key == "name" and not is_name(value):
         return InvalidValue(NAME_RULE)
     return InvalidValue(URL_RULE) if key == "url" and not is_secure_url(value) else None

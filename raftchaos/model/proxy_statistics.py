@@ -20,7 +20,7 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     bytes_down: int = 0
     """Bytes received from the service."""
     sent_up: int = 0
-    """Bytes passed on to the service: those received, less those that a fault holds or has dropped."""
+    """Bytes passed on to the service: `bytes_up` minus the bytes that a fault is holding back or has dropped."""
     sent_down: int = 0
     """Bytes passed on to clients."""
     upstream_errors: int = 0
@@ -28,6 +28,6 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     tls: int = 0
     """Connections whose client speaks TLS with the service, so that the proxy sees no requests in them."""
     distrusted: int = 0
-    """Handshakes that a client ended because it refused the proxy's certificate."""
+    """TLS handshakes that a client aborted because it rejected the proxy's certificate."""
     unread: int = 0
-    """Connections of such clients that were passed on without decryption."""
+    """Connections that were relayed without decryption, because their client had rejected the proxy's certificate."""

@@ -32,9 +32,9 @@ def encode(message: ServerSentEvent) -> bytes:
 
 
 def heartbeat(last_event_id: str) -> bytes:
-    """Return a keep-alive comment, which reveals a dead connection, together with the stream's current position.
+    """Return a keep-alive comment that also carries the ID of the latest event.
 
-    Clients get no event from it, but resume from this position if the connection breaks.
+    Writing it reveals a dead connection. Clients see no event, but resume from this ID if the connection breaks.
     """
     return f": still here\nid: {last_event_id}\n\n".encode()
 
@@ -62,7 +62,8 @@ class Decoder:
         *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
         if len(self._partial_line) > MAX_LINE_BYTES or any(len(line) > MAX_LINE_BYTES for line in lines):
             raise RaftchaosError(
-                f"found a line of more than {MAX_LINE_BYTES} bytes in an event stream", hint="is this a peer?"
+                f"the event stream has a line of more than {MAX_LINE_BYTES} bytes",
+                hint="check that the address belongs to a raftchaos peer",
             )
         messages = []
         for line in lines:

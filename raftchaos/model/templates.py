@@ -29,7 +29,7 @@ spec:
     percent: 50                   # of the active nodes, rounded up; or names, selector, count
   steadyState:                    # what must be true of the service; if it breaks, all faults are reverted at once
     - name: most payments work
-      type: traffic               # what the proxies of all nodes see anyway
+      type: traffic               # watches the real traffic through the proxies of all nodes
       expect: {errorShareBelow: 0.3}
   steps:
     - name: slow payments
@@ -43,13 +43,13 @@ spec:
       scenario: http_error
       durationSeconds: 30
       delayBeforeSeconds: 10      # time to settle after the step before
-      continueOnFailure: true     # continue although a node was lost
+      continueOnFailure: true     # continue even if a node is lost
       parameters:
         statusCodes: [500, 503]
         probability: 0.2          # every fifth request
   safety:
-    maxPercent: 67                # never more nodes under faults, whatever else runs; rounded down
-    deadlineSeconds: 600          # ends and is reverted by then at the latest
+    maxPercent: 67                # limit on the nodes with active faults, across all tasks; rounded down
+    deadlineSeconds: 600          # the task ends, and its faults are reverted, after at most this long
 """
 
 _SEQUENTIAL: Final = """\
@@ -67,7 +67,7 @@ spec:
       durationSeconds: 20
       parameters:
         probability: 0.5          # every second connection
-        afterMs: 50               # each lives this long before it is reset
+        afterMs: 50               # time until the connection is reset
     - name: calm
       scenario: latency
       durationSeconds: 10
@@ -113,7 +113,7 @@ spec:
 """
 
 _PEER_TO_PEER: Final = """\
-# Each step is offered to all targets; the first to claim it run it.
+# Each step is offered to all targets; the first nodes to claim a step run it.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -133,11 +133,11 @@ spec:
       scenario: http_error
       durationSeconds: 30
       parameters: {statusCode: 429, probability: 0.3}
-  seed: 7                         # of every random choice; default: a hash of the name
+  seed: 7                         # seeds every random choice; default: a hash of the name
 """
 
 _STEADY_STATE: Final = """\
-# Does the shop survive a slow payment service? The probes check it all the time, and the task fails if it does not.
+# Does the shop survive a slow payment service? Probes check the shop throughout; if it breaks, the task fails.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -145,7 +145,7 @@ metadata:
 spec:
   description: Does checkout survive slow payments?
   steadyState:
-    - name: few requests fail     # of all that the proxies of the peers relay
+    - name: few requests fail     # among all requests that the peers' proxies relay
       type: traffic
       expect: {errorShareBelow: 0.01}
     - name: checkout answers
@@ -182,11 +182,11 @@ spec:
     faults:
       - {name: down, type: http_error, parameters: {statusCode: 503}}
       - {name: slow, type: latency, parameters: {latencyMs: 3000}}
-    atOnce: 2                     # how many faults a weak spot may need
-    known: [[payments.down]]      # accepted: not tried, and no failure
+    atOnce: 2                     # maximum number of faults in a weak spot
+    known: [[payments.down]]      # accepted weak spots: not tried, and do not fail the task
   safety:
-    customersPercent: 5           # of the requests take part
-    failedRequestsAtMost: 2000    # that the faults may cost, all together
+    customersPercent: 5           # percentage of the requests that take part
+    failedRequestsAtMost: 2000    # total number of requests that the faults may break
     deadlineSeconds: 1800
 """
 
@@ -205,5 +205,5 @@ TEMPLATES: Final[dict[str, str]] = {
 def template(name: str = "parallel") -> str:
     """Return the text of an example, or raise `NotFound` if there is none with that name."""
     if name not in TEMPLATES:
-        raise NotFound(f"found no template {name!r}", hint=spelling_hint(name, TEMPLATES))
+        raise NotFound(f"there is no template {name!r}", hint=spelling_hint(name, TEMPLATES))
     return TEMPLATES[name]

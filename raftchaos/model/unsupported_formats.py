@@ -13,7 +13,7 @@ _CHAOS_TOOLKIT_FIELDS: Final = ("method", "steady-state-hypothesis")
 
 
 def unsupported_tool(document: Mapping[str, Any]) -> str | None:
-    """Return the name of the tool that the document was written for, or None if it is not an unsupported tool."""
+    """Return the name of the unsupported tool that the document was written for, or None for any other document."""
     api_version = document.get("apiVersion")
     if api_version is not None:
         api_group = str(api_version).partition("/")[0]

@@ -65,7 +65,7 @@ def test_a_pause_after_a_kill_is_no_outage() -> None:
 
 def test_a_search_has_to_know_when_the_service_has_recovered() -> None:
     search = Step(("latency",), search=(100, 60_000))
-    with pytest.raises(InvalidDocument, match="at least one probe during after"):
+    with pytest.raises(InvalidDocument, match="at least one probe with `after` in its `during`"):
         played(Situation(probes=(Probe(during=("before", "chaos")),), steps=(search,)))
 
 

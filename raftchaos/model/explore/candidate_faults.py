@@ -1,8 +1,8 @@
 """Translation of an exploration's candidate faults into their equivalents for HTTP/1.1 and for gRPC.
 
-A *candidate* is one kind of fault at one proxy. It names one fault type, but its proxy may carry both protocols. A
-fault that does nothing in one of them would make the service look resilient there, so it is replaced by its closest
-equivalent.
+An *exploration* is the automatic search for faults that break a service, and a *candidate* is one kind of fault at one
+proxy. A candidate names one fault type, but its proxy may carry both protocols. A fault that has no effect on one
+protocol would make the service look resilient, so for that protocol it is replaced by its closest equivalent.
 """
 
 from __future__ import annotations

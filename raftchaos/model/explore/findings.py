@@ -41,9 +41,9 @@ HEADER_MISSING_MESSAGES: Final = (
 )
 """The message and the advice to show if `Findings.header_reaches_no_proxy` is true."""
 _PILE_UP_FACTOR: Final = 3
-"""The growth in concurrent requests from which a fault is reported as a risk to connection and thread pools."""
+"""A fault is reported as a risk to connection and thread pools if it multiplies concurrent requests by this much."""
 _PILE_UP_WAIT_MS: Final = 300
-"""The additional latency from which a fault is reported as such a risk."""
+"""A fault is also reported as a risk to those pools if it adds at least this much latency."""
 
 FaultIndex = Annotated[int, Meta(ge=0, lt=limits.MAX_EXPLORE_FAULTS)]
 """An index into `Exploration.candidates`."""
@@ -62,7 +62,7 @@ class Candidate(Record, frozen=True, omit_defaults=True):
     parameters: Mapping[str, Any]
     """The complete parameters under their document keys, without proxy, matcher, sample, probability or pulse."""
     everybody: bool = False
-    """Whether this is a global fault: the proxy cannot tell requests apart, so the fault affects all while active."""
+    """Whether this is a global fault, which affects all requests because its proxy cannot tell them apart."""
 
     def __str__(self) -> str:
         return f"{self.proxy} {self.name}"
@@ -81,8 +81,7 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     known: tuple[FaultSet, ...] = ()
     """The accepted weak spots, which are never tried and do not fail the task."""
     error_share: _Share = 0.01
-    """The share of failures, beyond that of each of its subsets, that a fault set may cause without being a weak spot.
-    """
+    """The tolerated increase in the failure rate. A fault set that exceeds all its subsets by more is a weak spot."""
     late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
     """The latency above which a request counts as failed, or None if there is no latency objective."""
     error_texts: tuple[Text, ...] = ()
@@ -96,12 +95,12 @@ class Exploration(Record, frozen=True, omit_defaults=True):
 
     @property
     def is_sequential(self) -> bool:
-        """Whether each fault set is a step that affects all requests, because no header distinguishes them."""
+        """Whether fault sets are applied to all requests, one at a time, because the services propagate no header."""
         return self.header == NO_HEADER
 
     @property
     def mutually_exclusive_proxies(self) -> list[str]:
-        """The proxies with global faults, if pairs are skipped because only one global fault is active at a time."""
+        """The proxies whose faults are never tried in pairs, because only one global fault is active at a time."""
         proxies = list(dict.fromkeys(candidate.proxy for candidate in self.candidates if candidate.everybody))
         return proxies if len(proxies) > 1 and self.at_once > 1 else []
 
@@ -114,6 +113,7 @@ class ArmResult(Record, frozen=True):
     failed: Count
     """The number of failed requests, including the late ones."""
     late: Count
+    """The number of requests that exceeded the latency objective."""
     median_ms: Finite
 
 
@@ -122,7 +122,7 @@ class WeakSpot(Record, frozen=True, omit_defaults=True):
 
     faults: FaultSet
     endpoints: tuple[Text, ...]
-    """The endpoint on which the paired test ran, followed by others that were seen to fail under the set."""
+    """The endpoint on which the paired test ran, followed by other endpoints that failed under the fault set."""
     arms: tuple[ArmResult, ...]
     """The results for the whole set, followed by those for each subset with one fault less."""
     after_seconds: Finite
@@ -167,7 +167,7 @@ class FaultSetResult(Record, frozen=True, array_like=True):
 
 
 class HeaderPropagation(StrEnum):
-    """The fate of the header with the trial token on the way from the entry to a proxy."""
+    """The result of propagating the header with the trial token from the entry to a proxy."""
 
     ARRIVES = "arrives"
     SOMETIMES = "sometimes"
@@ -183,6 +183,7 @@ class ProxyReach(Record, frozen=True):
 
     proxy: Text
     passing: HeaderPropagation
+    """Whether the header with the trial token reaches this proxy intact."""
     requests: Count
     marked: Count
     """The number of requests that carried a trial token."""
@@ -205,7 +206,10 @@ class LoadAmplification(Record, frozen=True):
 
     @property
     def piles_up(self) -> bool:
-        """Whether pools may fill up. The wait is checked too, because a busy host lowers only the factor."""
+        """Whether connection or thread pools may fill up.
+
+        `wait_ms` is checked too, because an overloaded host lowers `open_factor` but not `wait_ms`.
+        """
         return self.open_factor >= _PILE_UP_FACTOR or self.wait_ms >= _PILE_UP_WAIT_MS
 
 
@@ -214,6 +218,7 @@ class ExplorationEndReason(StrEnum):
 
     NONE = ""
     SETTLED = "settled"
+    """Every fault set has a result."""
     BUDGET = "budget"
     """The budget `failures_at_most` is used up."""
     FULL = "full"
@@ -225,9 +230,10 @@ class ExplorationEndReason(StrEnum):
 
 
 class Findings(Record, frozen=True, omit_defaults=True):
-    """The results of an exploration so far. They are shown to users, and a new leader resumes from them."""
+    """The results of an exploration so far. Users see these results, and a new leader resumes the search from them."""
 
     seconds: Finite = 0.0
+    """The time for which the exploration has been running."""
     requests: Count = 0
     """The number of requests at the entry."""
     participants: Count = 0
@@ -236,12 +242,13 @@ class Findings(Record, frozen=True, omit_defaults=True):
     weak_spots: tuple[WeakSpot, ...] = ()
     """The weak spots in the order of their discovery."""
     cells: tuple[FaultSetResult, ...] = ()
-    """The results for single faults and pairs. `fault_sets_to_settle` adds the sets that are still open."""
+    """The results for single faults and pairs. Sets that are still open are absent; see `fault_sets_to_settle`."""
     reach: tuple[ProxyReach, ...] = ()
     strains: tuple[LoadAmplification, ...] = ()
     """The load amplification of those faults that cause any."""
     unsearched: tuple[Text, ...] = ()
-    """The busiest endpoints that got no faults, because too few of their requests took part or too many failed anyway.
+    """The busiest endpoints that got no faults, because they had too few participants or failed too often without
+    faults.
     """
     unsearched_share: _Share = 0.0
     """The share of all requests that went to endpoints with too few participants."""
@@ -255,7 +262,7 @@ class Findings(Record, frozen=True, omit_defaults=True):
 
     @property
     def header_reaches_no_proxy(self) -> bool:
-        """Whether proxies see HTTP requests, but none with the header. The requests may be bypassing the entry."""
+        """Whether proxies see HTTP requests, but none with the header. Clients may be bypassing the entry."""
         return {reach.passing for reach in self.reach} - {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP} == {
             HeaderPropagation.DROPPED
         }
@@ -297,8 +304,9 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     last_turn: FaultIndex | None = None
     """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
     turn_ended_ms: Count = 0
-    """The time at which that fault ended, or 0 if it did not end before the exploration did."""
+    """The time at which the `last_turn` fault ended, or 0 if it was still active when the exploration ended."""
     counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
     """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
     again: Count | None = None
-    """The index of the step that is being repeated, because a lost node or lease invalidated its first attempt."""
+    """The index of the step that is being repeated, because a lost node or an expired lease invalidated its first run.
+    """

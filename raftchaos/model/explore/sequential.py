@@ -18,11 +18,17 @@ from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration,
 DEFAULT_FAULT_SET_SECONDS: Final = 20.0
 """The default time for which each fault set is active."""
 _PAUSE_FRACTION: Final = 0.25
-"""The pause before a set, relative to its duration. Requests that one set delayed must not count against the next."""
+"""The pause before a fault set, relative to the set's duration.
+
+The pause keeps requests that one set has delayed from counting against the next set.
+"""
 
 
 def enumerate_fault_sets(exploration: Exploration) -> Iterator[FaultSet]:
-    """Yield the fault sets to try, smallest first. Each has at most one fault per proxy and no accepted weak spot."""
+    """Yield the fault sets to try, smallest first.
+
+    Each set has at most one fault per proxy, and contains no set that the user has accepted as a known weak spot.
+    """
     candidates = exploration.candidates
     accepted = set(exploration.known)
     eligible: set[FaultSet] = {()}
@@ -40,7 +46,10 @@ def enumerate_fault_sets(exploration: Exploration) -> Iterator[FaultSet]:
 def step_for_fault_set(
     exploration: Exploration, faults: FaultSet, seconds: float, disarm: tuple[str, ...]
 ) -> ResolvedStep:
-    """Return the step that tries a fault set. It is a search stage, so a breach ends the step but not the task."""
+    """Return the step that tries a fault set. If the service breaks during it, the step ends but the task continues.
+
+    `disarm` names the safety nets that the experiment switches off.
+    """
     chosen = [exploration.candidates[index] for index in faults]
     name = " + ".join(map(str, chosen))
     suffix = f" {'+'.join(map(str, faults))}"  # This keeps truncated names unique.
@@ -65,7 +74,7 @@ def describe_exploration_cost(experiment: ResolvedOrchestration) -> str:
     seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
     deadline_note = ""
     if seconds > experiment.deadline_seconds:
-        deadline_note = f", but its deadline ends it after {_format_duration(experiment.deadline_seconds)}"
+        deadline_note = f", but the deadline ends the search after {_format_duration(experiment.deadline_seconds)}"
     sets = "sets" if len(experiment.steps) > 1 else "set"
     return (
         f"{experiment.name} hits all customers: up to {len(experiment.steps)} {sets} of faults, one after another, "

@@ -34,21 +34,21 @@ _WeakSpot = Annotated[
 
 
 def _validate_identity_header(header: str) -> Violation | None:
-    """Check that a trial token can be appended to this header."""
+    """Check that the header can carry an additional value: the token that selects a request's faults."""
     if header.lower() == "traceparent":
         return InvalidValue(
-            "tracestate, which W3C Trace Context passes on with it: traceparent cannot hold another member"
+            "tracestate, which is propagated along with traceparent; no value can be appended to traceparent"
         )
     if header.lower() in _RESERVED_HEADERS:
-        return InvalidValue("a header that may get one more member, such as baggage")
+        return InvalidValue("a header to which a value can be appended, such as baggage")
     return None
 
 
 class ExploreFault(ScenarioFault):
     """A kind of fault that an exploration tries at its proxies."""
 
-    name: Annotated[Name, "What findings call it, such as `down`; unique in the search."]
-    proxies: Annotated[_Proxies, "The proxies of the search at which it is tried; if omitted, all of them."] = []
+    name: Annotated[Name, "Name of the fault in findings, such as `down`; unique within the search."]
+    proxies: Annotated[_Proxies, "The proxies at which this fault is tried; if omitted, all of `explore.proxies`."] = []
 
 
 DEFAULT_FAULTS: Final = (
@@ -65,31 +65,33 @@ class Explore(SpecModel):
         "The proxy in front of the service. It selects the requests that take part, and sees whether they were served.",
     ]
     proxies: Annotated[
-        _Proxies, Meta(min_length=1), "The proxies in front of what the service depends on; these get the faults."
+        _Proxies, Meta(min_length=1), "The proxies in front of the service's dependencies, where faults are injected."
     ]
     faults: Annotated[
         list[ExploreFault],
         Meta(min_length=1, max_length=_MAX_FAULT_KINDS),
-        "What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error with status "
+        "The faults to try at each proxy, as {name, type, parameters}; if omitted, `down` (http_error with status "
         "503) and `slow` (latency of 3000 ms).",
     ] = []
     at_once: Annotated[
-        int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS), "How many faults a weak spot may need, 1 to 3; default 2."
+        int, Meta(ge=1, le=limits.MAX_WEAK_SPOT_FAULTS), "Maximum number of faults in a weak spot, 1 to 3; default 2."
     ] = 2
     identity: Annotated[
         HttpToken,
         Validator(_validate_identity_header),
-        "The header that services copy into their own requests; default baggage. `none`: they pass nothing on, and all "
-        "requests get one set of faults after another.",
+        "The header that services copy into their own requests; default baggage. Use `none` if they propagate "
+        "no header: all "
+        "requests then get one set of faults after another.",
     ] = "baggage"
     duration_seconds: Annotated[
         Annotated[float, Meta(ge=1, le=3600)] | None,
         "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, "
-        "1 to 3600; if omitted, 20. A quarter of that passes before each.",
+        "1 to 3600; if omitted, 20. Each set is preceded by a pause of a quarter of this time.",
     ] = None
     everybody: Annotated[
         _Proxies,
-        "Those of `proxies` whose requests carry no such header, such as Redis or SQL. Their faults affect all "
+        "The members of `proxies` whose requests cannot carry the `identity` header, such as Redis or SQL. "
+        "Their faults affect all "
         "requests, one set at a time, and reset_peer replaces http_error there.",
     ] = []
     known: Annotated[
@@ -101,10 +103,11 @@ class Explore(SpecModel):
     error_texts: Annotated[
         list[Annotated[str, Meta(min_length=1, max_length=limits.MAX_MATCH_LENGTH)]],
         Meta(max_length=_MAX_ERROR_TEXTS),
-        "A response of the entry has failed if its beginning, or the address of a redirect, has one of these texts.",
+        "A response at the entry proxy counts as failed if its beginning or its redirect URL contains one of "
+        "these strings.",
     ] = []
     look_only: Annotated[
         bool,
-        "Whether it only checks, without injecting faults, which proxies the header reaches and which of them one "
-        "request uses together; default false. Probes, assertions and hooks are left out then.",
+        "Dry run: inject no faults, and only report which proxies the header reaches and which of them a single "
+        "request uses together; default false. A dry run skips probes, assertions and hooks.",
     ] = False

@@ -34,10 +34,10 @@ from raftchaos.records.record import pack, to_plain
 EXPLORE_STEP_NAME: Final = "search"
 _NON_PARTICIPANTS_PROBE_NAME: Final = "other customers"
 _DEFAULT_ERROR_SHARE: Final = 0.01
-_MAX_LOOK_ONLY_SECONDS: Final = 90.0  # This applies however few requests have been seen.
-_MIN_DEADLINE_SECONDS: Final = 20.0  # Half of this time is needed to learn the endpoints.
+_MAX_LOOK_ONLY_SECONDS: Final = 90.0  # A dry run ends by then, even with few requests.
+_MIN_DEADLINE_SECONDS: Final = 20.0  # Discovering the endpoints takes half of this time.
 _MAX_EXPLORATION_BYTES: Final = limits.MAX_CONTROL_FRAME_BYTES * 3 // 4
-"""The limit for all copies of an exploration: each proxy gets one, and a node's copies share one control frame."""
+"""The size limit for all copies of an exploration. Each proxy gets a copy, and a node's copies share one message."""
 
 
 def resolve_exploration(
@@ -117,7 +117,7 @@ def _resolve_sequential(
     fault_sets = list(islice(enumerate_fault_sets(exploration), limits.MAX_STEPS + 1))
     if not 0 < len(fault_sets) <= limits.MAX_STEPS:
         actual = f"more than {limits.MAX_STEPS} sets of faults to try one after another"
-        expected = "fewer proxies or faults, a lower atOnce, or a header that services pass on as identity"
+        expected = "fewer proxies or faults, a lower atOnce, or an `identity` header that the services propagate"
         if fault_sets:
             context.report(context.path, actual, SizeLimitExceeded(expected))
         else:
@@ -161,21 +161,21 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
             spec.coordination_mode != "parallel",
             ("coordinationMode",),
             spec.coordination_mode,
-            "parallel: a request meets the proxies of all nodes",
+            "parallel, because a request may pass through the proxies of any node",
         ),
         (spec.steps_in_parallel, ("stepsInParallel",), "true", "false: a search has no steps"),
-        (spec.retarget != "never", ("retarget",), spec.retarget, "never: a search is done to proxies"),
+        (spec.retarget != "never", ("retarget",), spec.retarget, "never, because a search targets proxies"),
         (
             nodes.count or nodes.percent,
             ("targetNodes",),
-            "a part of the nodes",
-            "names or selector; of these all take part that have one of the proxies",
+            "a count or percentage of nodes",
+            "names or selector; every matching node with one of the proxies takes part",
         ),
         (
             safety.abort_on_health_below,
             ("safety", "abortOnHealthBelow"),
             "the health of nodes",
-            "a probe of the entry's traffic: health also counts the requests that take part",
+            "a probe of the entry's traffic: the health score also counts requests with injected faults",
         ),
         (
             safety.deadline_seconds > limits.MAX_STEP_DURATION,
@@ -185,31 +185,49 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         ),
     )
     yield from (
-        (path, f"{actual}, and a search", expected) for is_violated, path, actual, expected in rules if is_violated
+        (path, f"{actual} together with `explore`", expected)
+        for is_violated, path, actual, expected in rules
+        if is_violated
     )
     assert spec.explore is not None
     explore = spec.explore
     if explore.identity.lower() == NO_HEADER:
         header_rules: tuple[tuple[object, Path, str], ...] = (
-            ((safety.customers_percent or 100) < 100, ("safety", "customersPercent"), "100: all get the same faults"),
+            (
+                (safety.customers_percent or 100) < 100,
+                ("safety", "customersPercent"),
+                "100, because all requests get the same faults",
+            ),
             (explore.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
             (explore.look_only, ("explore", "lookOnly"), "a header to look for"),
         )
         yield from (
-            (path, "this field, and identity: none", expected)
+            (path, "this field together with identity: none", expected)
             for is_violated, path, expected in header_rules
             if is_violated
         )
         return
     if safety.deadline_seconds < _MIN_DEADLINE_SECONDS:
         actual = f"{safety.deadline_seconds:g}: too short for any search"
-        yield ("safety", "deadlineSeconds"), actual, f"at least {_MIN_DEADLINE_SECONDS:g}; most need some minutes"
+        yield (
+            ("safety", "deadlineSeconds"),
+            actual,
+            f"at least {_MIN_DEADLINE_SECONDS:g}; most searches need several minutes",
+        )
     if explore.duration_seconds is not None:
-        yield ("explore", "durationSeconds"), "a duration, and a header", "identity: none, or safety.deadlineSeconds"
+        yield (
+            ("explore", "durationSeconds"),
+            "a duration together with an identity header",
+            "identity: none, or safety.deadlineSeconds",
+        )
     for index, probe in enumerate(spec.steady_state):
         if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
-            actual = "chaos alone, and a probe that also counts the requests that take part"
-            yield ("steadyState", index, "during"), actual, "before or after, or errors and latency at the entry"
+            actual = "only chaos, for a probe that also counts requests with injected faults"
+            yield (
+                ("steadyState", index, "during"),
+                actual,
+                "before or after, or a probe of the errors and latency at the entry proxy",
+            )
 
 
 def _check_proxies(context: ValidationContext, explore: Explore) -> None:
@@ -218,7 +236,7 @@ def _check_proxies(context: ValidationContext, explore: Explore) -> None:
         context.report(
             path,
             f"{explore.entry}, which is the entry",
-            FieldConflict("only the proxies of what the service depends on"),
+            FieldConflict("only the proxies of the service's dependencies"),
         )
     proxy_lists: list[tuple[Path, list[str]]] = [(("everybody",), explore.everybody)]
     proxy_lists += [(("faults", index, "proxies"), fault.proxies) for index, fault in enumerate(explore.faults)]
@@ -231,33 +249,35 @@ def _check_proxies(context: ValidationContext, explore: Explore) -> None:
 
 def _resolve_candidates(context: ValidationContext, explore: Explore) -> tuple[Candidate, ...]:
     """Return a candidate for each kind of fault at each proxy, ordered by proxy."""
-    kinds = explore.faults or DEFAULT_FAULTS
+    fault_specs = explore.faults or DEFAULT_FAULTS
     path = (*context.path, "faults")
-    raw_faults = [{"type": kind.type, "parameters": kind.parameters} for kind in kinds]
+    raw_faults = [{"type": fault_spec.type, "parameters": fault_spec.parameters} for fault_spec in fault_specs]
     faults = resolve_fault_list(ValidationContext(context.origin, path, context.problems), raw_faults)
     if faults is None:
         return ()
-    for index, (kind, fault) in enumerate(zip(kinds, faults, strict=True)):
-        if kind.name in [other.name for other in kinds[:index]]:
+    for index, (fault_spec, fault) in enumerate(zip(fault_specs, faults, strict=True)):
+        if fault_spec.name in [other.name for other in fault_specs[:index]]:
             context.report(
-                (*path, index, "name"), f"{format_value(kind.name)} again", DuplicateName("each name of a fault once")
+                (*path, index, "name"),
+                f"{format_value(fault_spec.name)} again",
+                DuplicateName("a unique name for each fault"),
             )
-        proxies = set(kind.proxies or explore.proxies)
+        proxies = set(fault_spec.proxies or explore.proxies)
         is_global = explore.identity.lower() == NO_HEADER or proxies <= set(explore.everybody)
         if violation := validate_candidate(fault.type, fault.parameters, is_global=is_global):
-            context.report((*path, index), f"the fault {kind.name} of the type {fault.type}", violation)
+            context.report((*path, index), f"the fault {fault_spec.name} of the type {fault.type}", violation)
     for index, proxy in enumerate(explore.proxies):
-        if all(kind.proxies and proxy not in kind.proxies for kind in kinds):
+        if all(fault_spec.proxies and proxy not in fault_spec.proxies for fault_spec in fault_specs):
             context.report(
                 (*context.path, "proxies", index),
                 f"{proxy}, which gets no fault",
                 FieldConflict("a fault for each proxy"),
             )
     return tuple(
-        _build_candidate(proxy, kind, fault, is_global=proxy in explore.everybody)
+        _build_candidate(proxy, fault_spec, fault, is_global=proxy in explore.everybody)
         for proxy in explore.proxies
-        for kind, fault in zip(kinds, faults, strict=True)
-        if proxy in (kind.proxies or explore.proxies)
+        for fault_spec, fault in zip(fault_specs, faults, strict=True)
+        if proxy in (fault_spec.proxies or explore.proxies)
     )
 
 
@@ -292,7 +312,7 @@ def _resolve_known_weak_spots(
             context.report(
                 path,
                 " and ".join(names),
-                FieldConflict("at most one fault of each proxy; each weak spot is a list of its own"),
+                FieldConflict("at most one fault per proxy; write each weak spot as a separate list"),
             )
         fault_sets[faults] = None
     return tuple(fault_sets)
@@ -304,8 +324,8 @@ def _resolve_known_weak_spots(
 def _entry_objectives(probes: Sequence[ResolvedProbe], entry: str) -> dict[str, Any]:
     """Return the objectives for requests at the entry: `errorShareBelow` and, if a probe sets it, `latency`.
 
-    They come from the traffic probes of the entry, or else of a load, or else of all traffic. Probes of a single
-    endpoint or of a proxy behind the entry are ignored, because they do not describe all customers.
+    Traffic probes of the entry take precedence, then probes of a generated load, then probes of all traffic. Probes of
+    a single endpoint or of a proxy behind the entry are ignored, because they do not describe all customers.
     """
     precedence = [("proxy", entry), ("load", None), (None, None)]
     traffic_probes = [probe for probe in probes if probe.type == traffic.PROBE.type]
@@ -326,7 +346,8 @@ def _sees_participants(
 ) -> bool:
     """Return whether a probe's result would be distorted by the participants.
 
-    Only the entry excludes participants from its counts, and even there they are missing from the throughput.
+    Only the entry excludes participants from its counts. That makes its throughput too low, so a throughput objective
+    is distorted even at the entry.
     """
     if type_ != traffic.PROBE.type:
         return type_ == health.PROBE.type
@@ -338,8 +359,8 @@ def _exclude_participants(
 ) -> tuple[ResolvedProbe, ...]:
     """Adjust the probes so that only non-participants are watched during the exploration.
 
-    Participants are expected to fail, so probes that count them apply only before and after. A probe of the entry's
-    traffic is added if there is none. If all requests take part, no traffic probe applies meanwhile.
+    Participants are expected to fail, so probes that count them apply only before and after the faults. A probe of the
+    entry's traffic is added if there is none. If all requests take part, no traffic probe applies during the faults.
     """
     adjusted = []
     has_entry_probe = False
@@ -357,7 +378,7 @@ def _exclude_participants(
 def _entry_traffic_probe(
     name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
 ) -> ResolvedProbe:
-    """Return a probe of the entry's traffic. Apostrophes are appended to its name until that is unique."""
+    """Return a probe of the entry's traffic. Apostrophes are appended to `name` until it is unique."""
     names = {probe.name for probe in probes}
     while name in names:
         name += "'"

@@ -1,7 +1,8 @@
 """Reasons that state what was measured for an assertion, or why nothing could be measured.
 
-They are grouped by the field with which a document makes the assertion. An *answer* is the result of one check by a
-probe. A *ledger* is the write audit of a load, which checks that confirmed writes can still be read after the faults.
+The classes are grouped by the document field that declares the assertion. An *answer* is the result of one check by a
+probe, and a probe *holds* while its answers are good. A *load* is traffic that raftchaos generates. A *ledger* is the
+write audit of a load, which checks that confirmed writes can still be read after the faults.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class DetectorCouldNotRun(BaseReason, frozen=True):
 
 
 class FaultsTooShortToDetect(BaseReason, frozen=True):
-    """The faults ended before the probe's time to detect them had passed."""
+    """The faults ended before the detection time limit had passed."""
 
     probe: str
     active_seconds: float
@@ -167,7 +168,7 @@ class RequestsContinued(BaseReason, frozen=True):
 
 
 class FaultsTooShortForBreaker(BaseReason, frozen=True):
-    """The faults ended before the circuit breaker's time to open had passed."""
+    """The faults ended before the time limit for the circuit breaker to open had passed."""
 
     proxy: str
     rate_during: float
@@ -209,11 +210,11 @@ class AnomaliesNotReported(BaseReason, frozen=True):
 
 
 class DefectiveWrites(BaseReason, frozen=True):
-    """The confirmed writes that share one defect."""
+    """The confirmed writes that share one defect: they were lost, duplicated or reordered."""
 
     count: int
     number_ranges: tuple[tuple[int, int], ...]
-    """The first ranges of their sequence numbers, each including both ends."""
+    """The first few ranges of the writes' sequence numbers. Each range includes both ends."""
     first_sent_ms: int
     """Relative to the beginning of the first fault, like `last_sent_ms`."""
     last_sent_ms: int
@@ -227,7 +228,7 @@ class WritesVerified(BaseReason, frozen=True):
     failed: int
     failed_but_stored: int
     complete: bool
-    """False if some write logs were not compared, so that the defects are lower bounds."""
+    """False if some write logs were not compared, in which case the defect counts are lower bounds."""
     lost: DefectiveWrites | None = None
     doubled: DefectiveWrites | None = None
     out_of_order: DefectiveWrites | None = None

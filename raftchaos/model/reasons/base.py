@@ -1,4 +1,7 @@
-"""The base class of reasons, and the values that reasons of all kinds use."""
+"""The base class of reasons, and the values that reasons of all kinds use.
+
+A *reason* is an immutable record that explains part of a task's verdict.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class NameSample(Record, frozen=True, array_like=True):
 
 
 class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
-    """Base class of all reasons. The fields of a subclass are its facts; one called `probe` holds a probe's name."""
+    """Base class of all reasons. A subclass's fields are its *facts*. A field named `probe` holds a probe's name."""
 
     @property
     def code(self) -> str:
@@ -45,7 +48,7 @@ class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
 
 
 class Abridged(BaseReason, frozen=True):
-    """The beginning of the sentence for a reason whose facts are too large for the replicated state."""
+    """A stand-in for a reason that is too large for the replicated state. It keeps the start of the reason's text."""
 
     original_code: str
     text: str

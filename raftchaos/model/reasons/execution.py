@@ -1,6 +1,7 @@
-"""Reasons that state how the steps of a task went, and who or what ended it.
+"""Reasons that state how the steps of a task went, and who or what ended the task.
 
-A field called `run_reason` holds the `reason` of a run: a word such as `nodeFailed`, or the error that its node gave.
+A *run* is one step on one node. A field called `run_reason` says why a run ended: a keyword such as `nodeFailed`, or an
+error message from the node.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ StepOutcome = Literal["failed", "lost", "notRun"]
 
 
 class StepFailed(BaseReason, frozen=True):
-    """A step that must succeed did not."""
+    """A required step failed."""
 
     step: str
     node: str
@@ -86,21 +87,21 @@ class StepIncomplete(BaseReason, frozen=True):
 
 
 class StepCutShort(BaseReason, frozen=True):
-    """A step with a one-shot fault ended before its target was back."""
+    """A step with a one-shot fault ended before the fault's target had recovered."""
 
     step: str
     run_reason: str
 
 
 class AmountNotReached(BaseReason, frozen=True):
-    """A fault consumed only a share of the resource that it was asked to consume."""
+    """A fault consumed only part of the requested amount of a resource."""
 
     resource: Resource
     share: float
 
 
 class ConnectionsUnreadable(BaseReason, frozen=True):
-    """A fault spared the connections whose protocol the proxy could not read."""
+    """A fault did not affect some connections, because the proxy could not read their protocol."""
 
     counts: dict[str, int]
     """The number of connections, by the name of the effect counter that gives the cause."""
@@ -173,7 +174,7 @@ class SubmitterTokenRevoked(BaseReason, frozen=True):
 
 
 class ReplacedBySchedule(BaseReason, frozen=True):
-    """The schedule of the task was due again, and has the concurrency policy `Replace`."""
+    """A newer task replaced this one, because its schedule has the concurrency policy `Replace` and was due again."""
 
 
 class RestoredFromBackup(BaseReason, frozen=True):
@@ -219,7 +220,7 @@ class BreakingPoint(BaseReason, frozen=True):
     survives: float | None = None
     """The highest value that the service survived."""
     breaks: float | None = None
-    """The lowest value that broke it."""
+    """The lowest value that broke the service."""
     unclear: float | None = None
     """A value with an unclear result, at which the search ended."""
 

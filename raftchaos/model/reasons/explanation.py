@@ -20,7 +20,7 @@ class Explanation(Record, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, category: ReasonCategory | None, *reasons: AnyReason | None) -> Self:
-        """Return an explanation with those of the reasons that are not None."""
+        """Return an explanation with the given reasons, ignoring any that are None."""
         return cls(category, tuple(reason for reason in reasons if reason is not None))
 
     def extended(self, *reasons: AnyReason | None) -> Self:

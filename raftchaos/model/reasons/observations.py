@@ -58,11 +58,11 @@ class TooManyErrors(BaseReason, frozen=True):
     errors: ErrorCount
     allowed_share: float
     too_close_to_tell: bool = False
-    """The share is within the limit, but by too little to call the service healthy."""
+    """Whether the share is within the limit, but too close to it to call the service healthy."""
 
 
 class OutageTooLong(BaseReason, frozen=True):
-    """The probe had no good answer for longer than it tolerates."""
+    """The time without a good answer exceeded the probe's limit."""
 
     errors: ErrorCount
     duration_ms: float
@@ -84,7 +84,7 @@ class NoAnswerInTime(BaseReason, frozen=True):
 
 
 class NoGoodAnswer(BaseReason, frozen=True):
-    """All answers were bad, but there were too few of them to prove a breach."""
+    """All answers were bad, but there were too few of them to prove that the objective was violated."""
 
     errors: ErrorCount
 

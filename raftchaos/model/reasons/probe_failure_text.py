@@ -8,8 +8,8 @@ from typing import Final, assert_never
 from raftchaos.model.state import probe_failures
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, truncate_text
 
-_SIMPLIFY_ADVICE: Final = "expected a simpler expression or a shorter response"
-_PAGINATION_ADVICE: Final = "its response is paginated; put {record} in it to read each record separately"
+_SIMPLIFY_ADVICE: Final = "use a simpler expression or a shorter response"
+_PAGINATION_ADVICE: Final = "the response is paginated; put {record} in the URL to read each record separately"
 _PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
     "secret": "still reading a secret",
     "certificates": "still reading its certificates",
@@ -44,11 +44,11 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.ConnectRefused():
             return "cannot connect to it: Connection refused"
         case probe_failures.HostNotFound():
-            return "cannot connect to it: its host name cannot be resolved"
+            return "cannot connect to it: the host name cannot be resolved"
         case probe_failures.ConnectFailed():
             return f"cannot connect to it: {failure.error}"
         case probe_failures.ClosedAfterAccept():
-            return "cannot connect to it: it accepts connections and closes them at once"
+            return "cannot connect to it: the server accepts connections and closes them at once"
         case probe_failures.TlsHandshakeFailed():
             return f"its certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
         case probe_failures.TunnelRejected():
@@ -81,18 +81,18 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.CountOutOfRange():
             return f"found {failure.actual} {_COUNTED_SUBJECTS[failure.subject]}, expected {_describe_range(failure)}"
         case probe_failures.FileMissing():
-            return f"found no file {failure.path}, expected one"
+            return f"the file {failure.path} does not exist"
         case probe_failures.UnexpectedFile():
-            return f"found the file {failure.path}, expected none"
+            return f"the file {failure.path} exists, but should not"
         case probe_failures.StaleFile():
             return (
-                f"found a file that was changed {failure.age_seconds:.0f} s ago, "
+                f"the file was last changed {failure.age_seconds:.0f} s ago, "
                 f"expected a change within {failure.limit_seconds:g} s"
             )
         case probe_failures.MetricOutOfRange():
             return _describe_metric(failure)
         case probe_failures.AlertFiring():
-            return f"found the alert {failure.name}{_label_suffix(failure.labels)} firing, expected none"
+            return f"the alert {failure.name}{_label_suffix(failure.labels)} is firing"
         case probe_failures.HealthScoreTooLow():
             return _describe_health(failure)
         case probe_failures.UnexplainedAnomaly():
@@ -100,7 +100,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.MeasurementTimeout():
             return f"no result within {failure.timeout_seconds:g} s: {_PENDING_OPERATIONS[failure.waiting_for]}"
         case probe_failures.UnsupportedProbe():
-            return "this peer's version does not support this type of probe: upgrade it"
+            return "this peer's version does not support this type of probe: upgrade the peer"
         case probe_failures.AddressForbidden() | probe_failures.HealthScoreUnavailable():
             return failure.reason
         case probe_failures.LocalNetworkError():
@@ -114,7 +114,9 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.FileUnreadable():
             return f"{failure.path} cannot be read: {failure.error}"
         case probe_failures.FileModifiedInFuture():
-            return f"found a file that was changed {failure.ahead_seconds:.0f} s in the future: the clock was set back"
+            return (
+                f"the file's modification time is {failure.ahead_seconds:.0f} s in the future: the clock was set back"
+            )
         case probe_failures.HelperFailed():
             return failure.error
         case probe_failures.ProbeProcessUnresponsive():
@@ -122,17 +124,17 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.ProbeCrashed():
             return f"the probe could not run: {failure.error}"
         case probe_failures.EvaluationTimeout():
-            return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time, {_SIMPLIFY_ADVICE}"
+            return f"the response could not be searched within {failure.limit_ms:g} ms of CPU time; {_SIMPLIFY_ADVICE}"
         case probe_failures.PatternTooExpensive():
-            return f"{failure.error}, {_SIMPLIFY_ADVICE}"
+            return f"{failure.error}; {_SIMPLIFY_ADVICE}"
         case probe_failures.BodyPartlySearched():
             return f"{_describe(failure.mismatch)}, but only the first {failure.limit_bytes:,} bytes were read"
         case probe_failures.JsonBodyTooLarge():
-            return f"found a body of more than {failure.limit_bytes:,} bytes, expected a shorter one for jsonPath"
+            return f"the body is too large for jsonPath (more than {failure.limit_bytes:,} bytes)"
         case probe_failures.MonitoringUnreachable():
             return f"the monitoring system is unreachable: {_describe(failure.cause)}"
         case probe_failures.MonitoringResponseTooLarge():
-            return f"the monitoring system returned more than {failure.limit_bytes:,} bytes, expected fewer"
+            return f"the monitoring system's response is too large (more than {failure.limit_bytes:,} bytes)"
         case probe_failures.InvalidMonitoringResponse():
             return f'found "{failure.body}" (status {failure.status}), expected JSON from Prometheus or Alertmanager'
         case probe_failures.QueryRejected():
@@ -163,29 +165,32 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.TooManyOpenRequests():
             return f"not sent, because {failure.limit} other requests are waiting for a response"
         case probe_failures.StoreRequestFailed():
-            return failure.error or "it returned an error"
+            return failure.error or "the store returned an error"
         case probe_failures.StoreTlsFailed():
-            return f"TLS failed, see caFile and verify: {failure.verify_error or 'it does not support TLS'}"
+            return f"TLS failed, see caFile and verify: {failure.verify_error or 'the store does not support TLS'}"
         case probe_failures.SenderOverloaded():
-            return "this machine was too busy to send them in time"
+            return "this machine was too busy to send the requests in time"
         case probe_failures.SenderWithoutLease():
             return "this node has no lease"
         case probe_failures.NothingToVerify():
             return f"no write was confirmed: {_describe(failure.cause) if failure.cause else 'none was sent'}"
         case probe_failures.ReadBackFailed():
-            return f"they cannot be read: {_describe(failure.cause)}"
+            return f"the records cannot be read: {_describe(failure.cause)}"
         case probe_failures.ReadBackTimeout():
-            return "it took too long to read them"
+            return "reading the records took too long"
         case probe_failures.RecordsStillAppearing():
             return "records were still appearing when time ran out"
         case probe_failures.NewestRecordsMissing():
-            return f"ledger.read shows none after #{failure.last_record}: they are lost, or {_PAGINATION_ADVICE}"
+            return f"ledger.read shows no records after #{failure.last_record}: they are lost, or {_PAGINATION_ADVICE}"
         case probe_failures.RecordsDisappearing():
-            return f"ledger.read shows fewer and fewer: they are being lost, or {_PAGINATION_ADVICE}"
+            return f"ledger.read shows fewer records each time: they are being lost, or {_PAGINATION_ADVICE}"
         case probe_failures.NoRecordsListed():
-            return f"ledger.read shows none of {failure.confirmed}; its response must contain the names of the records"
+            return (
+                f"ledger.read shows none of {failure.confirmed} confirmed records; its response must contain the "
+                "names of the records"
+            )
         case probe_failures.TooManyWrites():
-            return f"only its first {failure.limit} writes were recorded"
+            return f"only the first {failure.limit} writes were recorded"
         case _:
             assert_never(failure)
 
@@ -224,7 +229,7 @@ def _describe_secret(failure: probe_failures.SecretUnavailable) -> str:
         case "noDirectory":
             return f"this peer has no secret {failure.name}: start the peer with --secrets DIR"
         case "invalidHost":
-            return "its host name is not valid for secrets"
+            return "secrets cannot be used with this host name"
         case "unreadable":
             return f"this peer cannot read its secret {failure.host}/{failure.name}: {failure.error}"
         case "malformed":

@@ -1,7 +1,7 @@
-"""Reasons that state the result of a search for weak spots.
+"""Reasons that state the result of a search for weak spots, which are minimal sets of faults that break a service.
 
-A *set* is a combination of faults that the search tries together. Fields hold it as the names of those faults. A
-set *holds* if the service tolerates it. The *entry* is the proxy in front of the service.
+A *set* is a combination of faults that the search tries together, and is stored as the names of those faults. A set
+*holds* if the service tolerates it. The *entry* is the proxy in front of the service.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class EntryLost(BaseReason, frozen=True):
 
 
 class ProxyLeftSearch(BaseReason, frozen=True):
-    """No node with a proxy took part until the end."""
+    """Every node that has this proxy left the search before the end."""
 
     proxy: str
 
@@ -42,7 +42,7 @@ class FindingsFull(BaseReason, frozen=True):
 
 
 class FailureBudgetSpent(BaseReason, frozen=True):
-    """As many requests have failed as the experiment allows."""
+    """The number of failed requests has reached the experiment's limit."""
 
     failed_requests: int | None = None
     """None if the search runs its sets as steps."""
@@ -58,7 +58,7 @@ class SearchOutOfTime(BaseReason, frozen=True):
 
 
 class SetInDoubt(BaseReason, frozen=True):
-    """The requests that met a set prove neither that it holds nor that it breaks the service."""
+    """The results prove neither that a set holds nor that it breaks the service."""
 
     doubt: UndecidedReason
 
@@ -70,7 +70,7 @@ class SetRunEnded(BaseReason, frozen=True):
 
 
 class BrokenSetHadIdleFault(BaseReason, frozen=True):
-    """The service broke under a set in which one fault touched nothing."""
+    """The service broke under a set in which one fault had no effect."""
 
 
 SearchObstacle = (
@@ -90,7 +90,7 @@ SearchObstacle = (
 
 
 class ProxiesNotReached(BaseReason, frozen=True):
-    """Requests could not bring the header that selects their faults to some proxies."""
+    """The header that selects a request's faults did not reach some proxies."""
 
     proxies: NameSample
     passing: HeaderPropagation
@@ -177,9 +177,9 @@ class AllSetsHeld(BaseReason, frozen=True):
     total: int
     unit: SetUnit
     unreached_faults: int
-    """Single faults that a request reaches only after another fault, such as at a fallback."""
+    """The number of single faults that a request reaches only after another fault, such as at a fallback."""
     unused_combinations: int
-    """Larger sets whose proxies no single request used together."""
+    """The number of larger sets whose proxies no single request used together."""
 
 
 class SearchCost(BaseReason, frozen=True):
@@ -232,7 +232,7 @@ class SearchEndedEarly(BaseReason, frozen=True):
 
 
 class BystandersSuffered(BaseReason, frozen=True):
-    """The steady state broke for the requests that had been assigned no fault."""
+    """Requests that had been assigned no fault violated the steady state."""
 
     category: ReasonCategory | None
     """The category of `reasons`, unless it is `steadyState`."""

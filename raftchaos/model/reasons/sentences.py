@@ -1,7 +1,8 @@
 """The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
-Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The state
-machine calls them for its events, so they must not raise for any value that the types allow.
+Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The replicated
+state machine calls these functions to describe its events, so they must not raise for any value that the types allow.
+The parameter `plain` is explained at `describe`.
 """
 
 from __future__ import annotations
@@ -56,11 +57,11 @@ _HEADER_PROBLEMS: Final = {
         "only some requests bring the header {header} to {proxies}: check retries and thread pools"
     ),
     HeaderPropagation.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
-    HeaderPropagation.UNUSED: "no request used {proxies}: send some that do, or shorten `proxies`",
+    HeaderPropagation.UNUSED: "no request used {proxies}: send requests that do, or shorten `proxies`",
 }
 _UNDECIDED_CAUSES: Final = {
     UndecidedReason.NO_EFFECT: (
-        "a fault had no effect on most requests: choose one that fits its proxy, or give it `proxies`"
+        "a fault had no effect on most requests: choose a fault that suits the proxy, or limit it with `proxies`"
     ),
     UndecidedReason.ERROR_TEXT: (
         "responses look like errors, by their text, status or redirect: name their text in `errorTexts`"
@@ -68,7 +69,7 @@ _UNDECIDED_CAUSES: Final = {
     UndecidedReason.FAILS_SOMETIMES: (
         "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`"
     ),
-    UndecidedReason.RARE: "too few requests used them: send more, or raise `customersPercent`",
+    UndecidedReason.RARE: "too few requests met these faults: send more, or raise `customersPercent`",
 }
 
 
@@ -203,7 +204,7 @@ def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
         case steady_state.StepNeverActive(step, run_reason):
             return f"the step {_quoted(step)} did not run: {_run_reason(run_reason, plain)}"
         case steady_state.FaultsStillActive():
-            return "its faults are active"
+            return "the task's faults are active"
         case steady_state.Confounded(finding, interference):
             return _clauses((finding, interference), plain)
         case Abridged():
@@ -228,7 +229,7 @@ def _exposure(exposure: steady_state.Exposure) -> str:
 
 
 def _proxy_fault(fault: str, proxies: NameSample) -> str:
-    """Put the names of the proxies into the phrase that the fault type declares, such as "while it was slowed"."""
+    """Return the fault type's activity phrase, such as "while it was slowed", with "it" replaced by the proxies."""
     names = _names(proxies)
     if fault not in PROXY_FAULTS:
         return f"under {fault} on {names}"
@@ -290,7 +291,7 @@ def _recovery(reason: steady_state.RecoveryFinding) -> str:
         case steady_state.FirstSeenHealthyLate(after_ms, limit_seconds):
             return f"first seen healthy only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
         case steady_state.AfterOneShotFault(step, observation, overlaps_later_step):
-            caveat = "; or it was recovering from a step that ended later" if overlaps_later_step else ""
+            caveat = "; the cause may also be a step that ended later" if overlaps_later_step else ""
             return f"after the step {_quoted(step)}, {_observation(observation)}{caveat}"
         case steady_state.TargetNotBack(step, observation):
             return (
@@ -300,7 +301,7 @@ def _recovery(reason: steady_state.RecoveryFinding) -> str:
         case steady_state.PeriodicOutage(probe, period_ms):
             return (
                 f"{_quoted(probe)} sees an outage about every {_seconds(period_ms)}, even without faults; to see "
-                "whether they began with the faults, give the first step a longer delayBeforeSeconds"
+                "whether the outages began with the faults, give the first step a longer delayBeforeSeconds"
             )
         case steady_state.ErrorsOutsideFaults(probe, total, wrong, longest_outage_ms):
             text = (
@@ -392,7 +393,7 @@ def _proxy_assertion(reason: assertions.ProxyAssertionReason) -> str:
         case assertions.NoBaselineRate(shortage):
             return f"{_observation(shortage)} before the first fault"
         case assertions.NoRateDuringFaults(proxy):
-            return f"no traffic data for {proxy} during the faults: it was removed, or refused connections"
+            return f"no traffic data for {proxy} during the faults: the proxy was removed, or refused connections"
         case assertions.RequestsNotCountable(proxy):
             return f"{proxy} does not relay HTTP, so its requests cannot be counted"
         case assertions.RetryAmplification(proxy, factor, rate_before, rate_during, limit):
@@ -401,7 +402,10 @@ def _proxy_assertion(reason: assertions.ProxyAssertionReason) -> str:
                 f"({rate_during:.3g} per second, {rate_before:.3g} before), expected less than {limit:g} times"
             )
         case assertions.BaselineRateTooLow(proxy, rate_before):
-            return f"only {rate_before:.2g} requests per second reached {proxy} before the first fault: too few"
+            return (
+                f"only {rate_before:.2g} requests per second reached {proxy} before the first fault: too few to "
+                "detect an open circuit breaker"
+            )
         case assertions.RequestsStopped(proxy, after_seconds, limit_seconds):
             delay = f"only {after_seconds} s" if after_seconds > limit_seconds else f"{after_seconds} s"
             return f"requests to {proxy} stopped {delay} after the first fault, {_within(limit_seconds)}"
@@ -490,7 +494,7 @@ def _execution_failure(reason: execution.ExecutionFailure, plain: bool) -> str:
         case execution.StartHookFailed(hook, failure):
             return f"{_quoted(hook)} failed, so no fault was injected: {describe_failure(failure)}"
         case execution.EndHookFailed(hook, failure):
-            return f"the last hook {_quoted(hook)} failed: {describe_failure(failure)}"
+            return f"the end hook {_quoted(hook)} failed: {describe_failure(failure)}"
         case _:
             assert_never(reason)
 
@@ -536,7 +540,7 @@ def _early_end(reason: execution.EarlyEnd) -> str:
         case execution.HaltRequested(message):
             return f"halted: {message}" if message else "halted"
         case execution.SubmitterTokenRevoked(submitter):
-            return f"the token of {submitter}, who submitted it, was revoked"
+            return f"the token of {submitter}, who submitted the task, was revoked"
         case execution.ReplacedBySchedule():
             return "replaced"
         case execution.RestoredFromBackup():
@@ -625,9 +629,9 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
             cause = describe(obstacle, plain=plain)
             return f"{_grouped(count)} of {_sets(total, unit)} {predicate} {' + '.join(example)}: {cause}"
         case search.SearchUnfinished():
-            return f"it was not finished: {_search_obstacle(reason.obstacle, plain)}"
+            return f"the search was not finished: {_search_obstacle(reason.obstacle, plain)}"
         case search.NoFaultReachedRequests():
-            return "no fault has reached a request: send some that need these proxies"
+            return "no fault has reached a request: send requests that use these proxies"
         case search.RareEndpointsDominate(share, examples):
             such_as = f", such as {', '.join(examples)}" if examples else ""
             return (
@@ -636,7 +640,8 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
             )
         case search.CandidatesTouchedNothing(faults):
             return (
-                f"{_names(faults)} touched nothing: send requests that use each proxy, and name those that do not "
+                f"{_names(faults)} touched nothing: send requests that use each proxy, and list the proxies "
+                "that do not "
                 "speak HTTP/1.1 in `everybody`"
             )
         case _:
@@ -648,9 +653,9 @@ def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
         case search.EntryLost(node, run_reason):
             return f"no node with the entry proxy is left; the last one was {node}: {_run_reason(run_reason, plain)}"
         case search.ProxyLeftSearch(proxy):
-            return f"no node with the proxy {proxy} took part until the end: run it again"
+            return f"no node with the proxy {proxy} took part until the end: run the search again"
         case search.FindingsFull():
-            return "no more weak spots can be stored: fix these, or list them in `known`"
+            return "no more weak spots can be stored: fix the ones found, or list them in `known`"
         case search.FailureBudgetSpent(failed_requests):
             if failed_requests is None:
                 return "the limit on failed requests was reached: raise `failedRequestsAtMost`"

@@ -31,7 +31,7 @@ class ProxyFaultExposure(BaseReason, frozen=True):
 
 
 class NodeFaultExposure(BaseReason, frozen=True):
-    """A step with any other faults, described by the nodes that ran it."""
+    """A step with anything other than a single proxy fault, described by the nodes that ran the step."""
 
     faults: NameSample
     nodes: NameSample
@@ -117,7 +117,7 @@ class FaultsStillActive(BaseReason, frozen=True):
 
 
 class FaultsSurvived(BaseReason, frozen=True):
-    """The faults that the service went through, and the counts of the probe that saw the most errors."""
+    """The faults that the service survived, with the counts of the probe that saw the most errors."""
 
     exposure: Exposure
     probe: str
@@ -148,14 +148,14 @@ FaultSummary = FaultsSurvived | NoProbeRanDuringFaults | NotCheckedDuringFaults
 
 
 class NotRecovered(BaseReason, frozen=True):
-    """The service was still unhealthy when its time to recover had passed."""
+    """The service was still unhealthy at the end of the recovery time limit."""
 
     limit_seconds: float
     observation: Observation
 
 
 class RecoveryUnknown(BaseReason, frozen=True):
-    """The health of the service was still unknown when its time to recover had passed."""
+    """The health of the service was still unknown at the end of the recovery time limit."""
 
     limit_seconds: float
     observation: Observation
@@ -185,7 +185,7 @@ class AfterOneShotFault(BaseReason, frozen=True):
 
 
 class TargetNotBack(BaseReason, frozen=True):
-    """A step ended while the target of its one-shot fault was still away, and the errors continued."""
+    """A step ended while the target of its one-shot fault was still unavailable, and the errors continued."""
 
     step: str
     observation: Observation
@@ -224,14 +224,14 @@ RecoveryFinding = (
 
 
 class ClientsUnanswered(BaseReason, frozen=True):
-    """Clients mostly suffered from seconds in which they waited and none was answered."""
+    """The main symptom was silence: for `seconds` of `total_seconds`, no waiting client got a response."""
 
     seconds: int
     total_seconds: int
 
 
 class ClientsAllFailed(BaseReason, frozen=True):
-    """Clients mostly suffered from seconds in which every request failed."""
+    """The main symptom was errors: for `seconds` of `total_seconds`, every request failed."""
 
     seconds: int
     total_seconds: int

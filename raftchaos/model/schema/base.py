@@ -36,7 +36,7 @@ class Validator(NamedTuple):
 
 
 class ErrorMessage(NamedTuple):
-    """An annotation that replaces all errors in a value by a single one, which says that `text` was expected."""
+    """An annotation that replaces all errors within a value by the single message "expected `text`"."""
 
     text: str
 
@@ -47,7 +47,7 @@ class Shorthand(NamedTuple):
     expand: Callable[[Any], Any]
     """A function that converts the notation to the regular form, before the value is validated.
 
-    It receives values of any type, and returns those that it does not recognize unchanged. To reject a value, it raises
+    The function receives values of any type, and returns unrecognized values unchanged. To reject a value, it raises
     `ValueError` with a description of the valid values.
     """
 
@@ -131,7 +131,7 @@ def document_fields(model: type[SpecModel]) -> tuple[FieldInfo, ...]:
         description = next((marker for marker in markers if isinstance(marker, str)), None)
         if description is None:
             raise TypeError(
-                f'{model.__name__}.{struct_field.name} says nothing: Annotated[TYPE, "What it means."], or INTERNAL'
+                f'{model.__name__}.{struct_field.name} needs a description, Annotated[TYPE, "..."], or INTERNAL'
             )
         default = None if struct_field.default is NODEFAULT else struct_field.default
         if struct_field.default_factory is not NODEFAULT:

@@ -65,7 +65,7 @@ def format_choices(words: Iterable[str]) -> str:
     """Return a phrase such as "one of a, b, c". A long list is cut short."""
     choices = list(words)
     if not choices:
-        return "none, since there is nothing yet"
+        return "none, because none exist yet"
     if len(choices) == 1:
         return choices[0]
     phrase = f"one of {', '.join(choices[:_MAX_LISTED_CHOICES])}"

@@ -117,14 +117,14 @@ class Problems(Struct):
 
         Args:
             origin: The document.
-            path: The place of the invalid value.
-            actual: A short description of that value.
-            violation: The rule that it breaks.
-            word: The word as written, for which the most similar of the violation's choices is suggested.
+            path: The location of the invalid value.
+            actual: A short description of the value.
+            violation: The rule that the value breaks.
+            word: A possibly misspelled word. The most similar of the violation's choices is suggested in its place.
         """
         if origin.is_unreadable(path):
             return
-        # A file of nothing but typos must not take seconds to refuse, and only its first problems are reported.
+        # Suggestions are slow, so they are skipped for problems that will not be shown anyway.
         worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None
         problem = Problem(
@@ -183,7 +183,7 @@ def format_value(value: object) -> str:
     if isinstance(value, str):
         return f"the text {quote_name(value)}" if value else "an empty text"
     if isinstance(value, float) and not math.isfinite(value):
-        return "no finite number (" + ("nan" if math.isnan(value) else "infinity") + ")"
+        return "a non-finite number (" + ("nan" if math.isnan(value) else "infinity") + ")"
     if isinstance(value, int | float):
         return _format_number(value)
     if isinstance(value, Mapping):
@@ -240,7 +240,7 @@ def _suggest_correction(word: str, violation: Violation) -> str | None:
     if not isinstance(violation, ChoiceViolation):
         return None
     if len(violation.choices) == 1 and not violation.requirement:
-        return None  # The expectation is that one word already.
+        return None  # The message already names the only choice.
     return closest_match(word, violation.choices)
 
 

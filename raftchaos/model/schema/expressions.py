@@ -63,7 +63,7 @@ class _Sandbox(ImmutableSandboxedEnvironment):
             if not isinstance(operand, int | float):
                 raise ExpressionError(
                     f"{format_value(operand)} as an operand of {operator}",
-                    InvalidExpression("a number (~ joins texts)"),
+                    InvalidExpression("a number (use ~ to join strings)"),
                 )
         return left + right if operator == "+" else left % right
 
@@ -84,7 +84,7 @@ def evaluate(expression: str, variables: Mapping[str, Any]) -> Any:
     for name in compiled.names:
         if name not in variables:
             violation = UnknownReference(
-                tuple(variables), "" if variables else "a variable, and this document has none"
+                tuple(variables), "" if variables else "a variable, but this document defines none"
             )
             raise ExpressionError(f"the unknown name {name}", violation, word=name)
     try:
@@ -93,7 +93,7 @@ def evaluate(expression: str, variables: Mapping[str, Any]) -> Any:
             return value
     except (TypeError, ValueError, ArithmeticError, TemplateError) as error:
         raise ExpressionError(
-            f"what cannot be computed ({error})", InvalidExpression("values that fit together")
+            f"an expression that cannot be computed ({error})", InvalidExpression("compatible operands")
         ) from None
     raise ExpressionError(
         "a value that is too large",
@@ -112,9 +112,11 @@ def _compile(expression: str) -> _CompiledExpression:
         names = _check_syntax_tree(tree)  # This rejects forbidden syntax before anything is compiled.
         return _CompiledExpression(environment.compile_expression(expression), names)
     except TemplateError as error:
-        raise ExpressionError(f"no expression ({error.message})", InvalidExpression(_SYNTAX_DESCRIPTION)) from None
+        raise ExpressionError(
+            f"an invalid expression ({error.message})", InvalidExpression(_SYNTAX_DESCRIPTION)
+        ) from None
     except (ValueError, RecursionError):
-        raise ExpressionError("no expression", InvalidExpression(_SYNTAX_DESCRIPTION)) from None
+        raise ExpressionError("an invalid expression", InvalidExpression(_SYNTAX_DESCRIPTION)) from None
 
 
 def _check_syntax_tree(tree: nodes.Node) -> tuple[str, ...]:
@@ -138,7 +140,7 @@ def _check_syntax_tree(tree: nodes.Node) -> tuple[str, ...]:
                 "a complicated expression", SizeLimitExceeded(f"one of at most {_MAX_SYNTAX_NODES} parts")
             )
         if isinstance(node, nodes.Const) and not fits_variable_limit(node.value):  # A lone surrogate raises ValueError.
-            raise ExpressionError("a number that is too large", SizeLimitExceeded("a finite one of at most 64 bits"))
+            raise ExpressionError("a number that is too large", SizeLimitExceeded("a finite number of at most 64 bits"))
         if isinstance(node, nodes.Filter):
             if node.name not in _FILTERS or node.args or node.kwargs or node.node is None:
                 violation = UnknownReference(tuple(_FILTERS), "a filter without arguments")
@@ -155,11 +157,12 @@ def _look_up(container: Any, key: Any) -> Any:
         if isinstance(key, str) and key in container:
             return container[key]
         word = key if isinstance(key, str) else ""
-        raise ExpressionError(f"no {quote_name(key)} there", UnknownReference(tuple(container)), word=word)
+        raise ExpressionError(f"the unknown key {quote_name(key)}", UnknownReference(tuple(container)), word=word)
     if isinstance(container, list) and type(key) is int and -len(container) <= key < len(container):
         return container[key]
     raise ExpressionError(
-        f"{format_value(container)}, which has no part {quote_name(key)}", InvalidExpression("a part of it")
+        f"{format_value(container)}, which has no key or index {quote_name(key)}",
+        InvalidExpression("an existing key or index"),
     )
 
 

@@ -14,8 +14,10 @@ NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} lower-case lette
 PROXY_NAME_RULE: Final = f"a name of at most {limits.MAX_PROXY_NAME_LENGTH} letters, digits, and inner . _ : -"
 POD_NAME_RULE: Final = f"a name of at most {limits.MAX_POD_NAME_LENGTH} lower-case letters, digits, and inner . and -"
 STEP_NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} printable characters, without / and outer spaces"
-LABEL_RULE: Final = f"at most {limits.MAX_LABEL_LENGTH} letters, digits, and . _ - / within"
-COMMAND_RULE: Final = "a file name of the peer's plug-in folder first, then the arguments, without NUL characters"
+LABEL_RULE: Final = f"at most {limits.MAX_LABEL_LENGTH} letters, digits, and inner . _ - /"
+COMMAND_RULE: Final = (
+    "the name of a file in the peer's plug-in folder, followed by its arguments, without NUL characters"
+)
 
 NAME_PATTERN: Final = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 """`NAME_RULE` as a regular expression, without the length limit."""

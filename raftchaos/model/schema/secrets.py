@@ -39,7 +39,7 @@ def _redact_url(url: str) -> str:
 SECRET: Final = Secret(lambda _: HIDDEN)
 """The annotation of a value that is hidden completely."""
 SECRET_OR_NAME: Final = Secret(lambda value: value if isinstance(value, Mapping) else HIDDEN)
-"""The annotation of a value that is either a secret, or a mapping that merely names one and stays visible."""
+"""The annotation of a value that is either a literal secret (hidden) or a mapping that refers to one (shown)."""
 SECRET_URL: Final = Secret(_redact_url)
 """The annotation of a URL, whose credentials and query are hidden."""
 SECRET_ARGUMENTS: Final = Secret(lambda words: [*words[:1], *[HIDDEN] * len(words[1:])])

@@ -49,7 +49,7 @@ class MissingField(RuleViolation, frozen=True, tag="missing-field"):
 
 
 class WrongType(RuleViolation, frozen=True, tag="wrong-type"):
-    """The value has another type than its field."""
+    """The value does not have the type that its field requires."""
 
 
 class InvalidValue(RuleViolation, frozen=True, tag="invalid-value"):
@@ -73,13 +73,13 @@ class ForbiddenByPolicy(RuleViolation, frozen=True, tag="forbidden"):
 
 
 class ExclusiveFields(Violation, frozen=True, tag="mutually-exclusive"):
-    """Two fields are given of which at most one may be."""
+    """Two mutually exclusive fields are both set."""
 
     fields: tuple[str, str]
 
 
 class OutOfRange(Violation, frozen=True, tag="out-of-range"):
-    """A number is on the wrong side of `limit`. `comparison` names the valid side."""
+    """A number is out of range. A valid number is `comparison` (such as "atLeast") `limit`."""
 
     comparison: Comparison
     limit: float
@@ -104,7 +104,7 @@ class ChoiceViolation(Violation, frozen=True):
 
     choices: tuple[str, ...]
     requirement: str = ""
-    """A description of the choices, if their list is empty or does not explain itself."""
+    """A description of the valid values, for when `choices` is empty or not self-explanatory."""
 
 
 class UnknownField(ChoiceViolation, frozen=True, tag="unknown-field"):

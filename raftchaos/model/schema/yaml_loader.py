@@ -73,7 +73,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark is not None else 1
-        actual = f"no YAML ({error.problem or error.context})"
+        actual = f"invalid YAML ({error.problem or error.context})"
         expected = "a YAML document: check the indentation"
         if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
             actual = "a tab"
@@ -83,7 +83,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
     except yaml.YAMLError as error:
         problems.add(
-            Origin(file, {(): 1}), (), f"no YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
+            Origin(file, {(): 1}), (), f"invalid YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
         )
     except _NestingTooDeepError:
         pass
@@ -134,7 +134,7 @@ class _DocumentBuilder(Struct):
             self._report(
                 path[:4],
                 f"more than {limits.MAX_DOCUMENT_DEPTH} levels",
-                SizeLimitExceeded("a document of a few levels"),
+                SizeLimitExceeded("a less deeply nested document"),
             )
             raise _NestingTooDeepError
         if isinstance(event, yaml.SequenceStartEvent):
@@ -155,7 +155,7 @@ class _DocumentBuilder(Struct):
             if key is None or key in mapping:
                 if key is not None:
                     self._report_duplicate_key((*path, key), line)
-                # The value is discarded. It is read under a path of its own, which no retained value has.
+                # Read and discard the value. A unique path keeps it from overwriting the line numbers of other values.
                 self._read_value(next(events), events, (*path, f"{key} (line {line})"))
                 continue
             self._lines[(*path, key)] = line
@@ -196,7 +196,7 @@ class _DocumentBuilder(Struct):
                 self._report_unreadable(
                     path,
                     f"a number of {len(text)} digits",
-                    SizeLimitExceeded(f"a number of at most {_MAX_NUMBER_CHARS}"),
+                    SizeLimitExceeded(f"a number of at most {_MAX_NUMBER_CHARS} digits"),
                 )
                 return None
             return text

@@ -1,4 +1,8 @@
-"""The leader's evaluation of a task's service, in the form in which it is stored in the replicated state."""
+"""The leader's evaluation of the service under test, as the replicated state stores it.
+
+The *steady state* is the set of conditions that a healthy service meets. *Probes* check it, and a *breach* is a
+violation of it.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +31,9 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
 
     name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     asked: Count = 0
-    """The number of times that the probe ran. For traffic, the number of requests."""
+    """The number of times that the probe ran. For a traffic probe, the number of requests."""
     bad: Count = 0
-    """The number of responses that were not as expected. For traffic, the requests that failed or were too slow."""
+    """The number of unexpected responses. For a traffic probe, the number of failed or slow requests."""
     unknown: Count = 0
     """The number of times that the probe could not be run."""
     found: Finite | None = None
@@ -66,27 +70,28 @@ class BreachLocation(Record, frozen=True, array_like=True):
     step: Count
     """The index of the step that the service did not survive."""
     at_ms: Count
+    """The time of the breach, in milliseconds since the epoch."""
     after_ms: Count
-    """The time for which the faults of the step had been active."""
+    """The time from the start of the step's faults to the breach."""
 
 
 class Evaluation(Record, frozen=True, omit_defaults=True):
     """The evaluation of a task's service. If `broken`, `unknown` and `broke_in` are all None, the steady state held."""
 
     broken: SteadyStateReason | None = None
-    """The reason why the service did not recover. None if it recovered, or if that was not checked."""
+    """The reason why the service did not recover. None if it recovered, or if recovery was not checked."""
     unknown: SteadyStateReason | None = None
     """The reason why the result is inconclusive."""
     recovered_ms: Count | None = None
-    """The time from the last fault until the steady state held again. None if it did not, or was not checked."""
+    """The time from the last fault until the steady state held again. None if no recovery was observed."""
     clients: SteadyStateReason | None = None
     """A summary of what the clients of the proxies experienced while the faults were active."""
     broke_in: BreachLocation | None = None
-    """The location of the breach. None if the service survived every step, or if that is unknown."""
+    """The step and time of the breach. None if no breach was observed."""
     survived: SteadyStateReason | None = None
     """A summary of how long the faults were active, and how many requests were bad in that time."""
     probes: tuple[StoredProbeSummary, ...] = ()
     assertions: tuple[StoredAssertionResult, ...] = ()
     """The results of the assertions, in the order of the document."""
     anyway: SteadyStateReason | None = None
-    """The reason why the step in `broke_in` may not have caused the breach, or None if it did."""
+    """Another possible cause of the breach besides the step in `broke_in`, or None if there is none."""

@@ -18,8 +18,8 @@ _Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
 class Impersonation(Record, frozen=True, omit_defaults=True):
     """The Kubernetes identity behind an experiment.
 
-    It only restricts, and never grants rights: wherever the experiment affects Kubernetes, this user must also be
-    allowed to create ChaosOrchestrations.
+    The identity only restricts an experiment and never grants rights. In every namespace that the experiment affects,
+    this user must also be allowed to create ChaosOrchestrations.
     """
 
     user: _Text = ""

@@ -51,11 +51,14 @@ class Node(Record, frozen=True):
     """The proxies that clients have used recently."""
     version: str = ""
     failed_index: Count = 0
-    """The log index of the node's last `NodeFailed` command. The node must apply it before it can be active again."""
+    """The log index of the latest command that declared this node failed.
+
+    The node must apply that command before it can become active again.
+    """
     reasons: tuple[str, ...] = ()
     """The reasons why the node is degraded or failed."""
     notifiers: tuple[str, ...] = ()
-    """The names of the receivers that the node notifies while it is the leader."""
+    """The names of the notification receivers, such as webhooks, that the node calls while it is the leader."""
     environment: str = ""
     """The only environment whose experiments the node accepts, or "" if it accepts all."""
     troubles: tuple[NodeIncident, ...] = ()

@@ -14,7 +14,7 @@ class CountsUnderFaults(Record, frozen=True, array_like=True):
     asked: Count = 0
     """The number of probe results or, for a traffic probe, of requests."""
     bad: Count = 0
-    """The number of those that failed."""
+    """The number of failed results or requests."""
     outage_ms: Count = 0
     """The longest period in which no request was served."""
 

@@ -35,7 +35,7 @@ MAX_EXCERPT_LENGTH: Final = 60
 _ELLIPSIS: Final = "…"
 
 FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
-"""A text in a failure. The constructor truncates it, so that no response can produce a failure that is undecodable."""
+"""A string in a failure. The constructor truncates it, so that a long response cannot make the failure undecodable."""
 FailureTexts = Annotated[tuple[FailureText, ...], Meta(max_length=MAX_TEXT_BYTES)]
 """A list of texts in a failure. The constructor keeps as many as fit into `MAX_TEXT_BYTES`, and at least one."""
 
@@ -219,7 +219,7 @@ class JsonPathNotFound(ServiceFailure, frozen=True, tag="jsonPathNotFound"):
 
 
 class JsonValueMismatch(ServiceFailure, frozen=True, tag="jsonValueMismatch"):
-    """The JSONPath selects another value than expected. Both values are given as JSON text."""
+    """The JSONPath selects an unexpected value. Both values are given as JSON text."""
 
     path: FailureText
     actual: FailureText
@@ -227,7 +227,7 @@ class JsonValueMismatch(ServiceFailure, frozen=True, tag="jsonValueMismatch"):
 
 
 class UnexpectedExitCode(ServiceFailure, frozen=True, tag="unexpectedExitCode"):
-    """A command ended with another exit code than expected."""
+    """A command ended with an unexpected exit code."""
 
     actual: Integer | None
     expected: Integer
@@ -289,7 +289,7 @@ class HealthScoreTooLow(ServiceFailure, frozen=True, tag="healthScoreTooLow"):
 
 
 class UnexplainedAnomaly(ServiceFailure, frozen=True, tag="unexplainedAnomaly"):
-    """The analyst detected an anomaly that no fault explains."""
+    """The analyst, the process that watches a node's metrics, detected an anomaly that no fault explains."""
 
     summary: FailureText
 
@@ -298,7 +298,7 @@ class UnexplainedAnomaly(ServiceFailure, frozen=True, tag="unexplainedAnomaly"):
 
 
 class MeasurementTimeout(MeasurementFailure, frozen=True, tag="measurementTimeout"):
-    """The time of the probe ran out while it was waiting for something other than the service."""
+    """The probe timed out while waiting for something other than the service."""
 
     timeout_seconds: Finite
     waiting_for: PendingOperation
@@ -321,13 +321,13 @@ class LocalNetworkError(MeasurementFailure, frozen=True, tag="localNetworkError"
 
 
 class ResolverFailed(MeasurementFailure, frozen=True, tag="resolverFailed"):
-    """No name server said whether the host name exists."""
+    """The DNS lookup failed without establishing whether the host name exists."""
 
     error: FailureText
 
 
 class CertificatesUnreadable(MeasurementFailure, frozen=True, tag="certificatesUnreadable"):
-    """The trusted certificates cannot be read. `path` is None for those of the machine."""
+    """The trusted certificates cannot be read. `path` is None for the system's certificate store."""
 
     path: FailureText | None
     error: FailureText
@@ -507,7 +507,7 @@ class SenderOverloaded(MeasurementFailure, frozen=True, tag="senderOverloaded"):
 
 
 class SenderWithoutLease(MeasurementFailure, frozen=True, tag="senderWithoutLease"):
-    """This node has no lease, so it may not send requests."""
+    """This node may not send requests, because it has no lease (a time-limited permission from the leader)."""
 
 
 StoreFailure = (
@@ -527,7 +527,7 @@ StoreFailure = (
 
 
 class NothingToVerify(MeasurementFailure, frozen=True, tag="nothingToVerify"):
-    """There is nothing to verify. `cause` is why the last write failed, or None if there was no write."""
+    """No write was confirmed. `cause` is why the last write failed, or None if no write was sent."""
 
     cause: StoreFailure | None
 

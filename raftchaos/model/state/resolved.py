@@ -1,8 +1,12 @@
 """The resolved form of an experiment, in which every name is looked up and every default is filled in.
 
-Users write documents, while the replicated log stores a `ResolvedOrchestration` and the cluster decides from it. It
-refers to no scenarios and contains the complete parameters of each fault, so a peer needs nothing else to run it.
-Values that are out of range are rejected when a record is decoded (see `raftchaos.records.record`).
+Users write documents, but the replicated log stores a `ResolvedOrchestration`, and all scheduling decisions are based
+on that record. The record refers to no scenarios and contains the complete parameters of each fault, so a peer needs
+nothing else to run the experiment. Values that are out of range are rejected when a record is decoded (see
+`raftchaos.records.record`).
+
+A *bisection* searches for the strength at which a fault breaks the service. An *exploration* searches for combinations
+of faults, called *fault sets*, that break the service.
 """
 
 from __future__ import annotations
@@ -65,13 +69,17 @@ class ResolvedRollout(Record, frozen=True, omit_defaults=True):
     hold_seconds: _Delay
     """The time for which the service must stay healthy after a stage."""
     group_by: str = ""
-    """The label whose values group the targets that join together. If it is empty, they join in hash order."""
+    """The label by which targets are grouped: targets with the same value join the rollout together.
+
+    If this is empty, targets join in hash order.
+    """
 
 
 class PodRule(Record, frozen=True, omit_defaults=True):
     """A selection of Kubernetes pods: those in a namespace that match `selector` and belong to `service`, if given.
 
-    `count` or `percent` narrows the selection, as for nodes. Without either, it is one pod, or all of `names`.
+    `count` or `percent` narrows the selection, as for nodes. Without either, the rule selects all of `names`, or one
+    pod if there are no names.
     """
 
     namespace: str
@@ -125,11 +133,12 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     type: str
     parameters: Mapping[str, Any]
     one_shot: bool = False
-    """Whether the fault cannot be reverted. It is recorded here so that the cluster can decide without the catalog."""
+    """Whether the fault cannot be reverted. This is stored so that the state machine does not need the fault catalog.
+    """
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
-            raise ValueError("parameters that are not plain data, or are nested too deeply")
+            raise ValueError("the parameters are not plain data, or are nested too deeply")
 
     @cached_property
     def common(self) -> CommonParameters:
@@ -141,7 +150,7 @@ class StepStage(Record, frozen=True, omit_defaults=True):
     """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
 
     of: str
-    """The name of the search."""
+    """The name of the search that this stage belongs to."""
     parameter: str
     """The name of the fault parameter that the search varies."""
     value: Finite
@@ -153,8 +162,8 @@ class StepStage(Record, frozen=True, omit_defaults=True):
 class Condition(Record, frozen=True, omit_defaults=True):
     """The condition under which a step runs.
 
-    Several resolved steps can share a condition. The leader evaluates it once, when it plans the step with the index
-    `of`. The runs of that step record the result, and the other steps follow it.
+    Several resolved steps can share a condition. The leader evaluates the condition once, when it plans the step with
+    the index `of`. The runs of that step record the result, and the other steps reuse it.
     """
 
     of: Count
@@ -184,18 +193,19 @@ class ResolvedStep(Record, frozen=True):
     """The delay before the first retry after a failure, which doubles each time. None means failures are not retried.
     """
     disarm: tuple[str, ...] = ()
-    """The safety nets that the experiment has switched off. A node consults them when it resolves its targets."""
+    """The names of the safety nets that the experiment has switched off. A node checks this when it resolves targets.
+    """
     stage: StepStage | None = None
     pod_rules: tuple[PodRule, ...] = ()
     """The rules that select the step's pods. They are empty if the step targets nodes."""
     pods: Annotated[tuple[Pod, ...], Meta(max_length=limits.MAX_STEP_PODS)] = ()
-    """The pods that the rules selected. The submitter of the experiment has looked them up."""
+    """The pods that the rules selected, as looked up when the experiment was submitted."""
     when: Condition | None = None
     """The step's condition, or None if it always runs."""
     retarget: bool = False
     """Whether a fault moves on to the replacement when its process or pod ends."""
     mandate: Impersonation | None = None
-    """The experiment's `mandate`. It is set only in `ResolvedOrchestration.steps_for_nodes`."""
+    """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -208,7 +218,7 @@ class ResolvedStep(Record, frozen=True):
         return self.stage.drawn if self.stage else ()
 
     def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
-        """Return whether a node with these proxies skips a fault of a fault set, because it lacks the fault's proxy."""
+        """Return whether a node skips a fault of a fault set, because the fault's proxy is not among its `proxies`."""
         return bool(self.fault_set) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
@@ -238,7 +248,7 @@ class ProbePhase(StrEnum):
 
 
 class SourcePolicy(StrEnum):
-    """The nodes that run a probe or load: one active node, which is replaced if it is lost, or all targets."""
+    """Which nodes run a probe or load: a single active node (replaced if it is lost), or all target nodes."""
 
     ONE = "one"
     TARGETS = "targets"
@@ -271,7 +281,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         if not (
             is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH) and is_plain(self.expect, limits.MAX_DOCUMENT_DEPTH)
         ):
-            raise ValueError("parameters that are not plain data, or are nested too deeply")
+            raise ValueError("the parameters are not plain data, or are nested too deeply")
 
 
 class HookAt(StrEnum):
@@ -367,19 +377,19 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     mandate: Impersonation | None = None
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     explore: Exploration | None = None
-    """The search for weak spots, if the experiment is one.
+    """The search for weak spots, or None for an ordinary experiment.
 
-    Its only step then has the fault `explore`, which passes the same data to the proxies. A sequential exploration has
-    one step per fault set instead.
+    An exploration has a single step with the fault `explore`, which passes a copy of this data to the proxies. A
+    sequential exploration has one step per fault set instead.
     """
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
-            raise ValueError("variables that are not plain data, or are nested too deeply")
+            raise ValueError("the variables are not plain data, or are nested too deeply")
 
     @cached_property
     def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """The steps with the `mandate` copied into each, because a node sees nothing of the experiment but its step."""
+        """The steps with `mandate` copied into each, because a node receives only its step and not the experiment."""
         return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
 
     @property
@@ -404,7 +414,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def digest(self) -> str:
-        """The hexadecimal SHA-256 of the experiment. It ignores which pods existed when it was submitted."""
+        """The hexadecimal SHA-256 of the experiment, excluding the pods that were looked up at submission."""
         without_pods = (
             replace(self, steps=tuple(replace(step, pods=()) for step in self.steps)) if self.targets_pods else self
         )

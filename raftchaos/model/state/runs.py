@@ -1,7 +1,7 @@
 """The replicated state of a run, which is one step of a task on one node.
 
-The leader *plans* a run, and *grants* it to a node when the blast radius allows. The run is *active* while its faults
-are injected. `raftchaos.core.apply.transitions` lists the allowed changes of its status.
+The leader *plans* a run, and *grants* it to a node once the limits on simultaneous faults (the blast radius) allow. The
+run is *active* while its faults are injected. `raftchaos.core.apply.transitions` lists the allowed status changes.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class RunStatus(StrEnum):
 
 
 class Survival(StrEnum):
-    """The outcome for the service while a step was active."""
+    """Whether the service survived a step."""
 
     SURVIVED = "survived"
     BROKE = "broke"
@@ -85,7 +85,7 @@ Effect = dict[str, Integer]
 Each fault and plug-in chooses its own counter names. The constants below are those that other code reads.
 """
 TOUCHED_COUNTER: Final = "touched"
-"""The counter that shows whether a fault had any effect."""
+"""The counter of the requests, processes or resources that a fault affected. Zero means that it had no effect."""
 AWAY_MS_COUNTER: Final = "away_ms"
 """The time for which a one-shot fault made its target unavailable. With several targets, it is the maximum."""
 
@@ -103,12 +103,12 @@ class Run(Record, frozen=True, array_like=True):
     node: str
     """The node that executes the run, or `ANY_NODE` while the run is on offer."""
     incarnation: Count = 0
-    """The incarnation of the peer to which the run was granted, or 0 before the grant."""
+    """The incarnation (start counter) of the peer to which the run was granted, or 0 before the grant."""
     targets: tuple[str, ...] = ()
     """The targets as the node resolved them, such as `proxy:payments`."""
     planned_ms: Count = 0
     asked_ms: Count = 0
-    """The last time that a node's request to start the run was deferred because of a limit, or 0 if it never was."""
+    """The last time that a limit deferred a node's request to start the run, or 0 if that never happened."""
     granted_ms: Count = 0
     active_ms: Count = 0
     ended_ms: Count = 0

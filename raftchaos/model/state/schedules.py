@@ -59,9 +59,9 @@ class Schedule(Record, frozen=True):
     saved_by: str = ""
     """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
     by_token: bool = False
-    """Whether that caller used an API token. No task starts once the token is invalid."""
+    """Whether `saved_by` used an API token. If so, no task starts once the token is invalid."""
     token: str = ""
-    """The ID of that token."""
+    """The ID of the API token that `saved_by` used."""
 
     @property
     def digest(self) -> str:

@@ -39,9 +39,9 @@ class Task(Record, frozen=True):
     """The reason why the task was stopped early."""
     started_ms: Count = 0
     resting_ms: Count = 0
-    """The time since which new faults have been waiting for the service to be healthy.
+    """The time at which the task began to wait for a healthy service before its next fault.
 
-    It is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
+    This is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
     planned.
     """
     recovering_ms: Count = 0
@@ -53,7 +53,7 @@ class Task(Record, frozen=True):
     submitted_by: str = ""
     """The name of the caller who submitted the task or saved its schedule."""
     token: str = ""
-    """The ID of the API token that this caller used. The task ends if the token is revoked."""
+    """The ID of the API token that `submitted_by` used. The task ends if the token is revoked."""
     led_by: str = ""
     """The node that was the leader at submission."""
     approved_by: str = ""
@@ -62,7 +62,7 @@ class Task(Record, frozen=True):
     hooks_at: HookAt | None = None
     """The group of hooks that is being called, or was called last."""
     hooks_ms: Count = 0
-    """The time at which that group became due."""
+    """The time at which the hooks of `hooks_at` became due."""
     called: tuple[HookCall, ...] = ()
     """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
@@ -71,7 +71,10 @@ class Task(Record, frozen=True):
     Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
     """
     pods_ms: Count = 0
-    """The end time of the last run before the latest pod lookup, or 0 if the pods date from the submission."""
+    """The time at which the last run before the latest pod lookup ended.
+
+    It is 0 if the pods have not been looked up again since the task was submitted.
+    """
     iteration: Count = 1
     """The iteration for which the pods were last looked up. A later iteration may have begun since."""
     joins: tuple[Count, ...] = ()
@@ -81,10 +84,10 @@ class Task(Record, frozen=True):
 
     @property
     def seed(self) -> int:
-        """The seed of the task's faults.
+        """The random seed of the task's faults.
 
-        An exploration with trial tokens mixes in the task's ID, so that its tokens are meaningless to a later run of
-        the same document.
+        An exploration that marks requests with header tokens mixes in the task's ID, so that a later task from the same
+        document does not accept those tokens.
         """
         experiment = self.orchestration
         if experiment.explore is None or experiment.is_sequential_exploration:
@@ -106,7 +109,10 @@ class Task(Record, frozen=True):
 
     @property
     def may_have_injected(self) -> bool:
-        """Whether any of the task's faults may have been active. Until then, it may wait for other tasks' faults."""
+        """Whether any of the task's faults may have been active.
+
+        While this is false, the task may wait for the faults of other tasks to end.
+        """
         return bool(self.services)
 
     @property

@@ -101,7 +101,7 @@ class Document(Struct, frozen=True):
     prefix: Path
     """The path of the document within the request that contains it. Empty for a document in a file."""
     source_data: Mapping[str, Any]
-    """The raw data with its expressions intact, which is what a peer must be sent."""
+    """The raw data with its expressions intact. This is the form that is sent to a peer."""
 
 
 def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
@@ -219,7 +219,7 @@ def _check_document_names(documents: Sequence[Document], problems: Problems) -> 
                 document.origin,
                 path,
                 f"{document.name}, which is a fault type",
-                DuplicateName("a name that no fault has"),
+                DuplicateName("a name that is not a fault type"),
             )
         first = first_by_name.setdefault((document.kind, document.name), document)
         if first is not document and document.name:
@@ -229,7 +229,7 @@ def _check_document_names(documents: Sequence[Document], problems: Problems) -> 
                 document.origin,
                 path,
                 f"{document.name} again (as in {location})",
-                DuplicateName("each name once for a kind"),
+                DuplicateName("a unique name among documents of this kind"),
             )
 
 
@@ -291,8 +291,8 @@ def _resolve_experiment(
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
-        actual = f"replacements, and {resolved.mode}"
-        expected = "another mode: here any node may take the rest of a step"
+        actual = f"replacements together with the mode {resolved.mode}"
+        expected = "another mode, because in this one any node may take over the rest of a step"
         problems.add(document.origin, (*spec_context.path, "retarget"), actual, FieldConflict(expected))
     check_conditions(spec_context, _mapping_at(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
@@ -317,26 +317,26 @@ def _uniquely_named_entries(
         name = entry.get("name")
         if isinstance(name, str) and first_paths.setdefault(name, entry_path) != entry_path:
             actual = f"{format_value(name)} again (as in {format_path(first_paths[name])})"
-            problems.add(document.origin, (*path, "name"), actual, DuplicateName(f"each name of {entry_noun} once"))
+            problems.add(document.origin, (*path, "name"), actual, DuplicateName(f"{entry_noun} with a unique name"))
 
 
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     """Check that the steps fit into the deadline, since the task would otherwise always be cut off."""
     stage_counts = Counter(step.stage.of for step in resolved.steps if step.stage is not None)
     # The duration of each branch, by step index and value of the condition. Only one of the two branches runs.
-    branches: dict[tuple[int, bool], float] = defaultdict(float)
+    seconds_by_branch: dict[tuple[int, bool], float] = defaultdict(float)
     for index, step in enumerate(resolved.steps):
-        share = 1.0
+        expected_run_fraction = 1.0
         if step.stage is not None:
-            # A bisection of n stages runs at most twice as many of them as n has binary digits.
+            # A bisection over n stages runs at most 2 * n.bit_length() of them.
             stage_count = stage_counts[step.stage.of]
-            share = min(1.0, 2 * stage_count.bit_length() / stage_count)
+            expected_run_fraction = min(1.0, 2 * stage_count.bit_length() / stage_count)
         branch = (step.when.of, step.when.holds) if step.when else (index, True)
         wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
         active_seconds = step.duration_seconds if step.runs_full_duration else 0.0
-        branches[branch] += share * (wait_seconds + active_seconds)
-    step_indexes = {index for index, _ in branches}
-    durations = [max(branches[index, True], branches[index, False]) for index in step_indexes]
+        seconds_by_branch[branch] += expected_run_fraction * (wait_seconds + active_seconds)
+    step_indexes = {index for index, _ in seconds_by_branch}
+    durations = [max(seconds_by_branch[index, True], seconds_by_branch[index, False]) for index in step_indexes]
     needed_seconds = resolved.iterations * (max(durations) if resolved.steps_in_parallel else sum(durations))
     if resolved.rollout is not None:
         stages = len(resolved.rollout.stages)
@@ -344,7 +344,7 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
     deadline = resolved.deadline_seconds
     if needed_seconds > deadline:
         path = (*document.prefix, "spec", "safety", "deadlineSeconds")
-        actual = f"{deadline:g}, and steps that take {needed_seconds:g} seconds"
+        actual = f"{deadline:g}, but the steps take {needed_seconds:g} seconds"
         problems.add(
             document.origin,
             path,
@@ -364,39 +364,45 @@ def _check_pulses(
         pulses = [fault.common.pulse for variant in variants for fault in variant.faults]
         first_pulse_seconds = max((pulse.initial_delay_seconds for pulse in pulses if pulse), default=0.0)
         if step.orchestration is None and first_pulse_seconds >= step.duration_seconds:
-            actual = (
-                f"{step.duration_seconds:g}, and a fault that is first active after {first_pulse_seconds:g} seconds"
-            )
+            actual = f"{step.duration_seconds:g}, but a fault is first active after {first_pulse_seconds:g} seconds"
             path = (*document.prefix, "spec", *step_path, "durationSeconds")
             problems.add(
-                document.origin, path, actual, FieldConflict("a longer step, or less initialDelaySeconds in its pulse")
+                document.origin,
+                path,
+                actual,
+                FieldConflict("a longer step, or a smaller initialDelaySeconds in the fault's pulse"),
             )
 
 
 def _check_bisections(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
-    """Check that the rest of the experiment is compatible with its `search` and `ramp` steps."""
+    """Check that the experiment's settings suit the steps that vary a fault's strength (`search`, `ramp`)."""
     path = (*document.prefix, "spec")
     if resolved.steps_in_parallel and any(
         step.get("search") or step.get("ramp")
         for _, step in iter_spec_entries(_mapping_at(document.data, "spec"), "steps")
     ):
-        actual = "true, and a step with search or ramp"
-        expected = "false: its strengths are tried one after another"
+        actual = "true together with a step that has search or ramp"
+        expected = "false, because the step tries its strengths one after another"
         problems.add(document.origin, (*path, "stepsInParallel"), actual, FieldConflict(expected))
     if not any(step.stage is not None for step in resolved.steps):
         return
     if resolved.mode is not CoordinationMode.PARALLEL:
-        actual = f"{resolved.mode}, and a step that searches"
-        expected = "parallel: all targets get the same strength"
+        actual = f"{resolved.mode} together with a step that has `search`"
+        expected = "parallel, so that all targets get the same strength"
         problems.add(document.origin, (*path, "coordinationMode"), actual, FieldConflict(expected))
     if not any(ProbePhase.CHAOS in probe.during for probe in resolved.steady_state):
-        actual = "a step that searches, and no probe that detects when the service breaks"
+        actual = "a step with `search`, but no probe that detects when the service breaks"
         problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during chaos"))
     elif not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
-        actual = "a step that searches, and no probe that tells when the service is ready for the next strength"
-        problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during after"))
+        actual = "a step with `search`, but no probe that tells when the service is ready for the next strength"
+        problems.add(
+            document.origin,
+            (*path, "steadyState"),
+            actual,
+            FieldConflict("at least one probe with `after` in its `during`"),
+        )
     if resolved.iterations > 1:
-        actual = f"{resolved.iterations}, and a step that searches"
+        actual = f"{resolved.iterations} together with a step that has `search`"
         problems.add(document.origin, (*path, "maxIterations"), actual, FieldConflict("1: a search is done once"))
 
 
@@ -409,7 +415,7 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
         (resolved.mode is CoordinationMode.PARALLEL, str(resolved.mode), "the mode parallel"),
         (not resolved.targets_pods, "pods", "nodes as targets"),
         (resolved.iterations == 1, f"maxIterations {resolved.iterations}", "1: each stage is an iteration"),
-        (not has_bisection, "a step that searches", "one or the other"),
+        (not has_bisection, "a step that has `search`", "one or the other"),
         (
             has_chaos_probe,
             "no probe that detects when the service breaks",
@@ -504,7 +510,7 @@ def _check_steps_or_explore(context: ValidationContext, spec: Mapping[str, Any])
             context.report(
                 (*context.path, "steps"),
                 "both steps and explore",
-                FieldConflict("one of them: a search chooses its own faults"),
+                FieldConflict("only one of the two, because a search chooses its own faults"),
             )
         return
     if "steps" not in spec:
@@ -516,5 +522,7 @@ def _check_steps_or_explore(context: ValidationContext, spec: Mapping[str, Any])
     safety = spec.get("safety")
     for key in ("customersPercent", "failedRequestsAtMost"):
         if isinstance(safety, Mapping) and key in safety:
-            expected = "explore; the fault of a step is limited by its `sample` or `probability`"
-            context.report((*context.path, "safety", key), "a limit of searches, and steps", FieldConflict(expected))
+            expected = "`explore`; to limit a step's fault, use its `sample` or `probability`"
+            context.report(
+                (*context.path, "safety", key), "a limit that applies only to searches", FieldConflict(expected)
+            )

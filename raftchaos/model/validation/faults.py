@@ -38,7 +38,7 @@ ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
 """The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
 
 _POD_FIELD_HINTS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
-"""The correct location of settings that belong to `targetPods`, but that other tools treat as fault parameters."""
+"""Where to put settings that belong to `targetPods` here, but are fault parameters in other tools."""
 
 
 class ValidationContext(Struct, frozen=True):
@@ -78,16 +78,22 @@ def resolve_fault_list(
                 word=type_,
             )
         elif isinstance(parameters, Mapping):
-            given = reject_nulls_and_references(context, (*path, "parameters"), parameters)
-            _check_unknown_parameters(context, (*path, "parameters"), given, [type_])
-            declared = {key: value for key, value in given.items() if key in document_keys(FAULTS[type_].parameters)}
-            effective = FAULTS[type_].parameters.with_pod_defaults(declared) if in_pods else declared
+            non_null_parameters = reject_nulls_and_references(context, (*path, "parameters"), parameters)
+            _check_unknown_parameters(context, (*path, "parameters"), non_null_parameters, [type_])
+            known_parameters = {
+                key: value
+                for key, value in non_null_parameters.items()
+                if key in document_keys(FAULTS[type_].parameters)
+            }
+            effective_parameters = (
+                FAULTS[type_].parameters.with_pod_defaults(known_parameters) if in_pods else known_parameters
+            )
             if (
-                _validate_parameters(context, (*path, "parameters"), type_, effective) is not None
+                _validate_parameters(context, (*path, "parameters"), type_, effective_parameters) is not None
                 # Defaults are not stored, so that a step can still override the author's parameters.
-                and check_serializable(context, (*path, "parameters"), declared)
+                and check_serializable(context, (*path, "parameters"), known_parameters)
             ):
-                resolved.append(ResolvedFault(type_, declared))
+                resolved.append(ResolvedFault(type_, known_parameters))
     return tuple(resolved) if len(context.problems.recorded) == problem_count and len(resolved) == len(faults) else None
 
 
@@ -126,12 +132,15 @@ def resolve_step_faults(
             context.problems.add(
                 context.origin,
                 context.path,
-                f"{fault.type}, and no pods",
+                f"{fault.type} without target pods",
                 FieldConflict("targetPods or targetServices"),
             )
         elif fault_parameters.get("calls"):
             context.problems.add(
-                context.origin, (*path, "calls"), "calls, and no pods", FieldConflict("targetPods; on a node, `proxy`")
+                context.origin,
+                (*path, "calls"),
+                "`calls` without target pods",
+                FieldConflict("targetPods; to target a node, use `proxy` instead"),
             )
         complete = _validate_parameters(context, path, fault.type, fault_parameters)
         if complete is not None and check_serializable(context, path, complete):
@@ -151,19 +160,24 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
         context.problems.add(
             context.origin,
             context.path,
-            f"{type_}, which cannot be done to pods",
+            f"{type_}, which cannot target pods",
             FieldConflict(format_choices(supported_types)),
         )
     if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods have their own certificates.
         context.problems.add(
-            context.origin, path, f"{type_} on the ports of pods", FieldConflict("`calls`, a host that they call")
+            context.origin,
+            path,
+            f"{type_} on the ports of pods",
+            FieldConflict("`calls`, naming a host that the pods call"),
         )
     for name in LOCATION_PARAMETERS:
         if name in parameters:
             expected = _POD_FIELD_HINTS.get(
-                name, "`calls`, a host that they call" if name == "proxy" else "no such parameter here"
+                name, "`calls`, naming a host that the pods call" if name == "proxy" else "no such parameter here"
             )
-            context.problems.add(context.origin, (*path, name), "another place than the pods", FieldConflict(expected))
+            context.problems.add(
+                context.origin, (*path, name), "a target other than the step's pods", FieldConflict(expected)
+            )
     return model.with_pod_defaults(parameters)
 
 
@@ -194,7 +208,7 @@ def _check_unknown_parameters(
     types: list[str],
     relocated: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Report parameters that none of the fault types has. `relocated` gives the correct location of some of them."""
+    """Report parameters that none of the fault types has. `relocated` says where misplaced parameters belong."""
     valid_keys = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
     for key in parameters:
         if key not in valid_keys:
@@ -213,7 +227,7 @@ def _validate_parameters(
 
 
 def check_serializable(context: ValidationContext, path: Path, parameters: Mapping[str, Any]) -> bool:
-    """Report parameters that the replicated log cannot store, and return whether there are none.
+    """Report parameters that the replicated log cannot store. Return True if all of them can be stored.
 
     The parameters of a plug-in and the body of a message are untyped, so they can contain any number.
     """
@@ -223,7 +237,7 @@ def check_serializable(context: ValidationContext, path: Path, parameters: Mappi
             context.origin,
             (*path, key),
             "a number that is not finite or needs more than 64 bits",
-            InvalidValue("another one"),
+            InvalidValue("a finite number of at most 64 bits"),
         )
     return not invalid_keys
 
@@ -240,7 +254,7 @@ def reject_nulls_and_references(
     for key, value in parameters.items():
         null_paths = find_null_paths(value, (*path, key)) if key != body_key or value is None else ()
         if key != "headers" and _has_secret_reference(value):
-            expected = "a plain value: only headers of probes and hooks can be secrets of a peer"
+            expected = "a plain value: only the headers of probes and hooks can refer to a peer's secrets"
             context.problems.add(context.origin, (*path, key), "valueFrom", InvalidValue(expected))
         elif invalid_paths := list(null_paths):
             for null_path in invalid_paths:

@@ -62,7 +62,8 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
         if model is not None:
             arguments[section] = model.to_document()
             check_serializable(context, path, arguments[section])
-    is_complete = len(arguments) == 2  # A section with a failed expression adds no new problem.
+    # A section whose expression failed is missing, but was reported earlier.
+    is_complete = len(arguments) == 2
     return arguments if is_complete and len(context.problems.recorded) == problem_count else None
 
 
@@ -101,7 +102,7 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
     name = probe.parameters.get("load")
     if probe.type == "traffic" and name is not None and name not in loads:
         violation = UnknownReference(
-            tuple(loads), "" if loads else "the name of a load, and this orchestration has none"
+            tuple(loads), "" if loads else "the name of a load, but this orchestration has none"
         )
         context.problems.add(
             context.origin, (*context.path, "parameters", "load"), format_value(name), violation, word=name
@@ -109,8 +110,8 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 
 
 def min_stage_seconds(probe: ResolvedProbe) -> float:
-    """Return the minimum duration of a search stage in which this probe can determine whether the service survives."""
-    # The margin is needed because the tolerated burst is measured from the first sample to the last.
+    """Return the shortest step of a search in which this probe can determine whether the service survives."""
+    # A burst of failures is measured from its first sample to its last, so a margin is added to `hiccup_seconds`.
     return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
 
 
@@ -125,12 +126,12 @@ def check_thresholds(
     max_latency_ms = probe.expect.get("belowMs")
     timeout = probe.timeout_seconds
     if max_latency_ms is not None and max_latency_ms > 1000 * timeout:
-        actual = f"{max_latency_ms:g}, and a timeout of {1000 * timeout:g} ms"
+        actual = f"{max_latency_ms:g}, but the timeout is {1000 * timeout:g} ms"
         context.problems.add(
             context.origin,
             (*context.path, "expect", "belowMs"),
             actual,
-            FieldConflict("a timeoutSeconds of no less than that"),
+            FieldConflict("a timeoutSeconds that is at least as long as belowMs"),
         )
     is_traffic_probe = probe.type == "traffic"
     needed_seconds = min_stage_seconds(probe)
@@ -139,24 +140,25 @@ def check_thresholds(
     )
     if ProbePhase.CHAOS in probe.during and shortest_stage_seconds < needed_seconds:
         actual = (
-            f"{probe.hiccup_seconds}, and stages of {shortest_stage_seconds:g} s: "
+            f"{probe.hiccup_seconds}, but a stage lasts only {shortest_stage_seconds:g} s: "
             "too short to show what the service survives"
         )
-        expected = f"fewer seconds, or stages of at least {needed_seconds:g} s"
+        expected = f"a smaller hiccupSeconds, or stages of at least {needed_seconds:g} s"
         context.problems.add(context.origin, (*context.path, "hiccupSeconds"), actual, FieldConflict(expected))
     interval = probe.interval_seconds
     shortest_step_seconds = min((step.duration_seconds for step in steps if step.runs_full_duration), default=interval)
     if ProbePhase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
         actual = (
-            f"{interval:g}, and a step of {shortest_step_seconds:g} s: too short to see whether the service survives it"
+            f"{interval:g}, but a step lasts only {shortest_step_seconds:g} s: too short to see whether the "
+            "service survives it"
         )
-        expected = f"fewer seconds, or steps of at least {2 * interval:g} s"
+        expected = f"a shorter interval, or steps of at least {2 * interval:g} s"
         context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
     recovery_seconds = probe.success_threshold * interval
     if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
         actual = (
             f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
-            f"and recoverWithinSeconds is {recover_within:g} s"
+            f"but recoverWithinSeconds is {recover_within:g} s"
         )
         context.problems.add(
             context.origin,
@@ -179,7 +181,7 @@ def check_assertion(
         AssertionKind.BREAKER: assertion.bound + _BREAKER_SILENCE_SECONDS,
     }.get(assertion.claim, 0.0)
     if needed_seconds > total_seconds:
-        actual = f"{assertion.bound:g}, and steps that take {total_seconds:g} s"
+        actual = f"{assertion.bound:g}, but the steps take only {total_seconds:g} s"
         context.problems.add(
             context.origin,
             (*context.path, str(assertion.claim)),
@@ -195,7 +197,9 @@ def check_assertion(
     actual = ""
     expected = ""
     if probe is None:
-        violation = UnknownReference(tuple(probe_names), "" if probe_names else "a steadyState")
+        violation = UnknownReference(
+            tuple(probe_names), "" if probe_names else "the name of a probe, but steadyState has none"
+        )
         context.problems.add(
             context.origin, (*context.path, field), format_value(assertion.of), violation, word=assertion.of
         )

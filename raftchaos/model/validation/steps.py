@@ -56,7 +56,7 @@ def iter_step_branches(
 
 
 def variables_in_conditions(steps: Sequence[ResolvedStep], variables: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the variables that conditions refer to. The others are no longer needed, and may be secret."""
+    """Return the variables that conditions refer to. The other variables are dropped, as they may be secret."""
     identifiers = {
         identifier for step in steps if step.when is not None for identifier in re.findall(r"\w+", step.when.expression)
     }
@@ -90,7 +90,7 @@ class NestedExperiment(NamedTuple):
     steps: tuple[ResolvedStep, ...]
     """The experiment's steps. Empty if it is invalid, which is reported where it is defined."""
     forbidden_fields: str = ""
-    """The comma-separated fields that it uses although only a top-level experiment may."""
+    """The comma-separated fields of this experiment that are allowed only in a top-level experiment."""
 
 
 NestedExperiments = Mapping[str, NestedExperiment]
@@ -126,7 +126,9 @@ def expand_nested_step(
         )
         return None
     if name not in nested:
-        requirement = "a ChaosOrchestration of the same files" if nested else "one of the same files"
+        requirement = (
+            "a ChaosOrchestration of the same files" if nested else "an orchestration defined in the same files"
+        )
         violation = UnknownReference(tuple(nested), requirement)
         context.problems.add(context.origin, path, f"the unknown orchestration {name}", violation, word=name)
         return None
@@ -137,7 +139,7 @@ def expand_nested_step(
             context.origin,
             path,
             actual,
-            FieldConflict("one that has only steps: everything else is set in this document"),
+            FieldConflict("an orchestration with only steps; set everything else in this document"),
         )
         return None
     return [StepVariant(step.faults, None) for step in experiment.steps] or None
@@ -151,7 +153,7 @@ def embed_nested_step(name: str, step: ResolvedStep, disarm: tuple[str, ...], wh
 def check_step_count(context: ValidationContext, count: int) -> None:
     """Check the number of steps after nested experiments are expanded. `context.path` is the path of the spec."""
     if count > limits.MAX_STEPS:
-        actual = f"{count} steps, those of other orchestrations among them"
+        actual = f"{count} steps, including those of nested orchestrations"
         context.problems.add(
             context.origin, (*context.path, "steps"), actual, SizeLimitExceeded(f"at most {limits.MAX_STEPS}")
         )
@@ -184,15 +186,17 @@ def check_pod_targets(
     if not any(rules):
         return
     if spec.target_nodes != TargetNodes():
-        report_conflict(("targetNodes",), "both nodes and pods", "one of them: the nodes follow from the pods")
+        report_conflict(("targetNodes",), "both nodes and pods", "either nodes or pods, not both")
     if spec.coordination_mode not in _MODES_FOR_PODS:
         report_conflict(
             ("coordinationMode",),
-            f"{spec.coordination_mode}, and pods",
-            f"{' or '.join(_MODES_FOR_PODS)}: each pod has its node",
+            f"the mode {spec.coordination_mode}",
+            f"{' or '.join(_MODES_FOR_PODS)} when targeting pods",
         )
     for index, step_rules in enumerate(rules):
         if not step_rules:
             report_conflict(
-                ("steps", index), "a step without pods among others with pods", "pods for each step, or for none"
+                ("steps", index),
+                "a step without pods, while other steps target pods",
+                "pods for each step, or for none",
             )

@@ -127,7 +127,7 @@ def test_steps_side_by_side_wait_for_the_decision_of_their_condition() -> None:
     [
         ("1 / zone == 1", "division by zero"),
         ("(1 if zone) > 0", "no else section"),
-        ("zone['\\ud800']", "no expression"),
+        ("zone['\\ud800']", "an invalid expression"),
     ],
 )
 def test_without_a_decision_nothing_is_injected(expression: str, found: str) -> None:

@@ -160,7 +160,9 @@ def test_it_ends_amid_a_set_when_too_many_requests_have_failed() -> None:
 def test_the_deadline_is_a_normal_end() -> None:
     wanted = search(deadlineSeconds=11)
     assert "up to 6 sets of faults, one after another, for 10 s each" in describe_exploration_cost(wanted)
-    assert "about 75 s if nothing breaks, but its deadline ends it after 11 s" in describe_exploration_cost(wanted)
+    assert "about 75 s if nothing breaks, but the deadline ends the search after 11 s" in describe_exploration_cost(
+        wanted
+    )
     shop = Shop(wanted=wanted)
     shop.pass_time(11)
     assert not shop.under()

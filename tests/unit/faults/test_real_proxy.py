@@ -176,7 +176,9 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
     for _ in range(2):
         assert (await stage.get())[0] == "200"
     await stage.executor.revert(RUN)
-    assert stage.executor.describe_ineffective_faults(RUN) == f"what reached proxy web was left alone: {why}"
+    assert (
+        stage.executor.describe_ineffective_faults(RUN) == f"the traffic that reached proxy web was left alone: {why}"
+    )
 
 
 @pytest.mark.parametrize(
@@ -185,19 +187,23 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
         (
             "bandwidth",
             {"kilobytesPerSecond": 1_000_000},
-            "bandwidth changed nothing of what went through proxy web (connections: 1)",
+            "bandwidth changed none of the traffic through proxy web (connections: 1)",
         ),
-        ("limit_data", {"limitBytes": 1_000_000}, "limit_data changed nothing of what went through proxy web (bytes: "),
+        ("limit_data", {"limitBytes": 1_000_000}, "limit_data changed none of the traffic through proxy web (bytes: "),
         (
             "reset_peer",
             {"afterMs": 60_000},
-            "reset_peer changed nothing of what went through proxy web (connections: 1)",
+            "reset_peer changed none of the traffic through proxy web (connections: 1)",
         ),
-        ("http_modify", {"removeHeaders": ["X-Absent"]}, "what reached proxy web was left alone: 1 let through"),
+        (
+            "http_modify",
+            {"removeHeaders": ["X-Absent"]},
+            "the traffic that reached proxy web was left alone: 1 let through",
+        ),
         (
             "http_modify",
             {"statusCode": 500, "match": {"status": 404}},
-            "what reached proxy web was left alone: 1 not matched",
+            "the traffic that reached proxy web was left alone: 1 not matched",
         ),
     ],
 )
@@ -226,7 +232,7 @@ async def test_requests_that_could_not_be_followed_are_told_also_by_a_fault_that
     await stage.get(before=b"POST / HTTP/1.1\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
     await stage.get()
     await stage.executor.revert(RUN)
-    told = "not followed: 2 requests after a message whose length can be read in two ways"
+    told = "could not parse 2 requests after a message with an ambiguous length"
     assert stage.executor.describe_ineffective_faults(RUN) == told
 
 

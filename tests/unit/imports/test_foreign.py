@@ -32,7 +32,7 @@ def test_values_that_make_no_sense_there_end_in_no_traceback() -> None:
 
 @pytest.mark.parametrize("one", ["*long", "{*long : 1}"])
 def test_a_long_text_is_not_repeated_without_end(one: str) -> None:
-    with pytest.raises(InvalidDocument, match="characters, with its aliases"):
+    with pytest.raises(InvalidDocument, match="characters after expanding aliases"):
         import_text(f"title: &long {'x' * 100_000}\nmethod: [{', '.join([one] * 100)}]", "x")
 
 

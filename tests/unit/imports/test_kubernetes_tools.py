@@ -187,7 +187,7 @@ def test_the_other_end_stays_as_narrow_as_it_was() -> None:
     target = {"mode": "all", "selector": {"namespaces": ["shop"], "labelSelectors": {"app": "db"}}}
     text = _mesh("NetworkChaos", action="partition", direction="to", target=target)
     assert faults_of(text) == [("partition", {"hosts": "db.shop", "direction": "outgoing"})]
-    assert "is db.shop the service of these pods?" in _lost(text)
+    assert "check that db.shop is the service of these pods" in _lost(text)
 
 
 @pytest.mark.parametrize(("direction", "told"), [("to", False), ("from", True), ("both", True)])

@@ -116,7 +116,7 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({"proxies": []}, {}, "explore.proxies", "at least one"),
         ({"everybody": ["reddis"]}, {}, "explore.everybody[0]", "redis"),
         ({"known": [["stock.dwon"]]}, {}, "explore.known[0][0]", "stock.down"),
-        ({"known": [["stock.down", "stock.slow"]]}, {}, "explore.known[0]", "at most one fault of each proxy"),
+        ({"known": [["stock.down", "stock.slow"]]}, {}, "explore.known[0]", "at most one fault per proxy"),
         ({"known": ["stock.down"]}, {}, "explore.known[0]", "[[a.down], [b.down]] are two"),
         ({}, {"safety": {"deadlineSeconds": 5}}, "safety.deadlineSeconds", "at least 20"),
         ({"identity": "none", "lookOnly": True}, {}, "explore.lookOnly", "a header"),
@@ -151,9 +151,14 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({}, {"rollout": {"stages": [1, 2]}}, "rollout", "customersPercent"),
         ({}, {"maxIterations": 2}, "maxIterations", "schedule"),
         ({}, {"coordinationMode": "sequential"}, "coordinationMode", "parallel"),
-        ({}, {"safety": {"abortOnHealthBelow": 50}}, "safety.abortOnHealthBelow", "take part"),
+        ({}, {"safety": {"abortOnHealthBelow": 50}}, "safety.abortOnHealthBelow", "requests with injected faults"),
         ({}, {"safety": {"deadlineSeconds": 100_000}}, "safety.deadlineSeconds", "a day"),
-        ({}, {"steadyState": [{**traffic(FAST), "during": ["chaos"]}]}, "steadyState[0].during", "take part"),
+        (
+            {},
+            {"steadyState": [{**traffic(FAST), "during": ["chaos"]}]},
+            "steadyState[0].during",
+            "requests with injected faults",
+        ),
     ],
 )
 def test_what_a_search_cannot_do_is_one_problem(
@@ -168,5 +173,5 @@ def test_what_a_search_cannot_do_is_one_problem(
 def test_steps_have_no_limits_of_a_search() -> None:
     spec = {"steps": [{"name": "a", "scenario": "latency"}], "safety": {"customersPercent": 5}}
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
-    with pytest.raises(InvalidDocument, match="a limit of searches"):
+    with pytest.raises(InvalidDocument, match="a limit that applies only to searches"):
         parse_submission(document, "x.yaml")

@@ -62,7 +62,7 @@ def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
         ("network_delay", {"delayMs": -5}, "delayMs", "0"),
         ("network_delay", {"delayMs": 0}, "", "otherwise nothing would happen"),
         ("network_delay", {"delayMs": 0, "corruptPercent": 1, "reorderPercent": 5}, "", "delayMs above 0"),
-        ("clock_offset", {"command": ["../sh"]}, "command", "a file name of the peer's plug-in folder"),
+        ("clock_offset", {"command": ["../sh"]}, "command", "the name of a file in the peer's plug-in folder"),
         ("clock_offset", {"command": ["x"], "offsetSeconds": 0}, "offsetSeconds", "other than 0"),
     ],
 )

@@ -92,5 +92,5 @@ def test_a_field_without_a_text_is_refused_at_once() -> None:
     class Silent(SpecModel):
         name: str
 
-    with pytest.raises(TypeError, match=r"Silent\.name says nothing"):
+    with pytest.raises(TypeError, match=r"Silent\.name needs a description"):
         document_fields(Silent)

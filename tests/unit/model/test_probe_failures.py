@@ -16,9 +16,12 @@ from raftchaos.records.record import from_plain, pack, to_plain, unpack
 SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.ResponseTimeout(0.5), "no response within 0.5 s"),
     (probe_failures.ConnectRefused(), "cannot connect to it: Connection refused"),
-    (probe_failures.HostNotFound(), "cannot connect to it: its host name cannot be resolved"),
+    (probe_failures.HostNotFound(), "cannot connect to it: the host name cannot be resolved"),
     (probe_failures.ConnectFailed("No route to host"), "cannot connect to it: No route to host"),
-    (probe_failures.ClosedAfterAccept(), "cannot connect to it: it accepts connections and closes them at once"),
+    (
+        probe_failures.ClosedAfterAccept(),
+        "cannot connect to it: the server accepts connections and closes them at once",
+    ),
     (probe_failures.TlsHandshakeFailed(), "its certificate is not trusted, or TLS failed: not TLS"),
     (
         probe_failures.TlsHandshakeFailed("self-signed certificate"),
@@ -56,9 +59,9 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.CountOutOfRange("restarts", 2, maximum=1), "found 2 container restarts, expected at most 1"),
     (probe_failures.CountOutOfRange("processes", 0, 1, 3), "found 0 matching processes, expected 1 to 3"),
     (probe_failures.CountOutOfRange("processes", 2, 1, 1), "found 2 matching processes, expected 1"),
-    (probe_failures.FileMissing("/run/ready"), "found no file /run/ready, expected one"),
-    (probe_failures.UnexpectedFile("/run/lock"), "found the file /run/lock, expected none"),
-    (probe_failures.StaleFile(50.2, 10), "found a file that was changed 50 s ago, expected a change within 10 s"),
+    (probe_failures.FileMissing("/run/ready"), "the file /run/ready does not exist"),
+    (probe_failures.UnexpectedFile("/run/lock"), "the file /run/lock exists, but should not"),
+    (probe_failures.StaleFile(50.2, 10), "the file was last changed 50 s ago, expected a change within 10 s"),
     (
         probe_failures.MetricOutOfRange("inf", "below", 1, '{job="shop"}'),
         'found inf for {job="shop"}, expected below 1',
@@ -66,7 +69,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.MetricOutOfRange(0, "equals", 1), "found 0, expected 1"),
     (
         probe_failures.AlertFiring("Errors", '{severity="page"}'),
-        'found the alert Errors for {severity="page"} firing, expected none',
+        'the alert Errors for {severity="page"} is firing',
     ),
     (
         probe_failures.HealthScoreTooLow(20, 60, "errors -27.78"),
@@ -74,7 +77,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (probe_failures.UnexplainedAnomaly("latency_anomaly of latency_p95"), "latency_anomaly of latency_p95"),
     (probe_failures.MeasurementTimeout(2, "dns"), "no result within 2 s: still resolving its host name"),
-    (probe_failures.UnsupportedProbe(), "this peer's version does not support this type of probe: upgrade it"),
+    (probe_failures.UnsupportedProbe(), "this peer's version does not support this type of probe: upgrade the peer"),
     (probe_failures.AddressForbidden("7400 is a port of this peer"), "7400 is a port of this peer"),
     (
         probe_failures.LocalNetworkError("Too many open files"),
@@ -92,7 +95,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         probe_failures.SecretUnavailable("shop", "token", "noDirectory"),
         "this peer has no secret token: start the peer with --secrets DIR",
     ),
-    (probe_failures.SecretUnavailable(".", "token", "invalidHost"), "its host name is not valid for secrets"),
+    (probe_failures.SecretUnavailable(".", "token", "invalidHost"), "secrets cannot be used with this host name"),
     (
         probe_failures.SecretUnavailable("shop", "token", "unreadable", "Permission denied"),
         "this peer cannot read its secret shop/token: Permission denied",
@@ -104,7 +107,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.FileUnreadable("/run/ready", "Permission denied"), "/run/ready cannot be read: Permission denied"),
     (
         probe_failures.FileModifiedInFuture(3600),
-        "found a file that was changed 3600 s in the future: the clock was set back",
+        "the file's modification time is 3600 s in the future: the clock was set back",
     ),
     (probe_failures.HelperFailed("this is not a pod"), "this is not a pod"),
     (probe_failures.ProbeProcessUnresponsive(), "the probe process did not respond in time"),
@@ -115,12 +118,11 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.EvaluationTimeout(50),
-        "the response could not be searched within 50 ms of CPU time, "
-        "expected a simpler expression or a shorter response",
+        "the response could not be searched within 50 ms of CPU time; use a simpler expression or a shorter response",
     ),
     (
         probe_failures.PatternTooExpensive("only 100 bytes were searched"),
-        "only 100 bytes were searched, expected a simpler expression or a shorter response",
+        "only 100 bytes were searched; use a simpler expression or a shorter response",
     ),
     (
         probe_failures.BodyPartlySearched(probe_failures.TextNotFound("down", "up"), 1024),
@@ -128,7 +130,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.JsonBodyTooLarge(1024),
-        "found a body of more than 1,024 bytes, expected a shorter one for jsonPath",
+        "the body is too large for jsonPath (more than 1,024 bytes)",
     ),
     (
         probe_failures.MonitoringUnreachable(probe_failures.ConnectRefused()),
@@ -136,7 +138,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.MonitoringResponseTooLarge(1024),
-        "the monitoring system returned more than 1,024 bytes, expected fewer",
+        "the monitoring system's response is too large (more than 1,024 bytes)",
     ),
     (
         probe_failures.InvalidMonitoringResponse(502, "<html>"),
@@ -172,30 +174,33 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.ErrorStatus(503), "status 503"),
     (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
     (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
-    (probe_failures.StoreRequestFailed(""), "it returned an error"),
-    (probe_failures.StoreTlsFailed(), "TLS failed, see caFile and verify: it does not support TLS"),
-    (probe_failures.SenderOverloaded(), "this machine was too busy to send them in time"),
+    (probe_failures.StoreRequestFailed(""), "the store returned an error"),
+    (probe_failures.StoreTlsFailed(), "TLS failed, see caFile and verify: the store does not support TLS"),
+    (probe_failures.SenderOverloaded(), "this machine was too busy to send the requests in time"),
     (probe_failures.SenderWithoutLease(), "this node has no lease"),
     (probe_failures.NothingToVerify(None), "no write was confirmed: none was sent"),
     (probe_failures.NothingToVerify(probe_failures.ErrorStatus(503)), "no write was confirmed: status 503"),
-    (probe_failures.ReadBackFailed(probe_failures.ResponseTimeout(5)), "they cannot be read: no response within 5 s"),
-    (probe_failures.ReadBackTimeout(), "it took too long to read them"),
+    (
+        probe_failures.ReadBackFailed(probe_failures.ResponseTimeout(5)),
+        "the records cannot be read: no response within 5 s",
+    ),
+    (probe_failures.ReadBackTimeout(), "reading the records took too long"),
     (probe_failures.RecordsStillAppearing(), "records were still appearing when time ran out"),
     (
         probe_failures.NewestRecordsMissing(4),
-        "ledger.read shows none after #4: they are lost, or its response is paginated; put "
-        "{record} in it to read each record separately",
+        "ledger.read shows no records after #4: they are lost, or the response is paginated; put "
+        "{record} in the URL to read each record separately",
     ),
     (
         probe_failures.RecordsDisappearing(),
-        "ledger.read shows fewer and fewer: they are being lost, or its response is paginated; "
-        "put {record} in it to read each record separately",
+        "ledger.read shows fewer records each time: they are being lost, or the response is paginated; "
+        "put {record} in the URL to read each record separately",
     ),
     (
         probe_failures.NoRecordsListed(10),
-        "ledger.read shows none of 10; its response must contain the names of the records",
+        "ledger.read shows none of 10 confirmed records; its response must contain the names of the records",
     ),
-    (probe_failures.TooManyWrites(1000), "only its first 1000 writes were recorded"),
+    (probe_failures.TooManyWrites(1000), "only the first 1000 writes were recorded"),
 ]
 EXAMPLES: Final = [failure for failure, _ in SENTENCES]
 

@@ -126,12 +126,12 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "expect": {"body": {"equals": 1}}}, "expect.body: equals: 1, jsonPath together with equals"),
     ({**HTTP, "expect": {"body": {}}}, "expect.body: an empty mapping, contains, matches or jsonPath"),
     ({**HTTP, "expect": {"body": {"contains": None}}}, "expect.body.contains: nothing (null), a value"),
-    ({**HTTP, "expect": {"belowMs": 2000}}, "expect.belowMs: 2000, and a timeout of 1000 ms"),
+    ({**HTTP, "expect": {"belowMs": 2000}}, "expect.belowMs: 2000, but the timeout is 1000 ms"),
     ({**HTTP, "from": "target"}, 'from: the text "target", one, targets, {names'),
     ({**HTTP, "from": {"names": []}}, "from: names, one, targets, {names"),
     ({**HTTP, "during": ["befor"]}, "during[0]: the text \"befor\", before, chaos or after; before?"),
     ({**HTTP, "during": []}, "during: an empty list, at least one entry"),
-    ({**HTTP, "successThreshold": 90}, "successThreshold: 90, which takes 90 s at this interval, and recoverWithin"),
+    ({**HTTP, "successThreshold": 90}, "successThreshold: 90, which takes 90 s at this interval, but recoverWithin"),
     ({**HTTP, "intervalSeconds": 90, "during": ["after"]}, "successThreshold: 1, which takes 90 s at this interval"),
     ({**HTTP, "intervalSeconds": 90, "during": ["chaos"]}, "too short to see whether the service survives it"),
     ({**PROMETHEUS}, "expect: an empty mapping, above, below or equals"),
@@ -143,7 +143,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**TRAFFIC, "parameters": {"proxy": "web", "load": "a"}}, "parameters: load, proxy, only one of proxy, endpoint"),
     ({"type": "alert", "parameters": URL}, "parameters: url, names or labels"),
     ({"type": "tcp", "parameters": {"address": "redis"}}, "HOST:PORT, such as redis.example:6379"),
-    ({"type": "command", "parameters": {"command": ["/bin/sh"]}}, "a file name of the peer's plug-in folder first"),
+    ({"type": "command", "parameters": {"command": ["/bin/sh"]}}, "the name of a file in the peer's plug-in folder"),
     ({"type": "process"}, "parameters: an empty mapping, name or commandLine"),
     ({"type": "process", "parameters": {"name": "a"}, "expect": {"atLeast": 0}}, "the probe could never fail"),
     ({"type": "process", "parameters": {"name": "a"}, "expect": {"atMost": 0}}, "to be no more than atMost (0)"),
@@ -159,7 +159,7 @@ def test_what_makes_no_sense_is_refused(probe: dict[str, Any], told: str) -> Non
 
 def test_names_are_unique() -> None:
     one = {"name": "shop", **HTTP}
-    with pytest.raises(InvalidDocument, match=r"again \(as in steadyState\[0\]\), expected each name of a probe once"):
+    with pytest.raises(InvalidDocument, match=r"again \(as in steadyState\[0\]\), expected a probe with a unique name"):
         resolved(one, deepcopy(one))
 
 

@@ -37,7 +37,7 @@ from raftchaos.model.schema.violations import (
         (UnknownField(("a", "b")), "one of a, b"),
         (UnknownField(tuple("abcdefghijklmn")), "one of a, b, c, d, e, f, g, h, i, j, k, l, … (2 more)"),
         (UnknownReference(("a",)), "a"),
-        (UnknownReference(()), "none, since there is nothing yet"),
+        (UnknownReference(()), "none, because none exist yet"),
         (UnknownReference((), "a steadyState"), "a steadyState"),
         (UnknownReference(("a", "b"), "a proxy"), "a proxy: one of a, b"),
     ],

@@ -27,7 +27,7 @@ SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
 SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
 LEDGER_DOUBT = "could not verify the writes of 'orders'"
 NO_FAULT = search.NoFaultReachedRequests()
-NO_FAULT_TEXT = "no fault has reached a request: send some that need these proxies"
+NO_FAULT_TEXT = "no fault has reached a request: send requests that use these proxies"
 
 EXAMPLES: list[tuple[AnyReason, str]] = [
     (observations.TooManyErrors(WRONG, 0.05), f"7 of 20 checks of 'shop' failed ({FAILURE}), the limit is 5 %"),
@@ -104,7 +104,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         f"while the connections of db were reset for 5 s, and between the pulses, {SILENT_TEXT}",
     ),
     (steady_state.StepNeverActive("one", ""), "the step 'one' did not run: unknown reason"),
-    (steady_state.FaultsStillActive(), "its faults are active"),
+    (steady_state.FaultsStillActive(), "the task's faults are active"),
     (
         steady_state.FaultsSurvived(SLOWED, "shop", False, 19, 0, 0, 5),
         "while db was slowed for 10 s, none of 19 checks of 'shop' failed",
@@ -133,7 +133,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         steady_state.AfterOneShotFault("kill", SILENT, overlaps_later_step=True),
-        f"after the step 'kill', {SILENT_TEXT}; or it was recovering from a step that ended later",
+        f"after the step 'kill', {SILENT_TEXT}; the cause may also be a step that ended later",
     ),
     (
         steady_state.TargetNotBack("kill", SILENT),
@@ -142,7 +142,8 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         steady_state.PeriodicOutage("shop", 30_000),
-        "'shop' sees an outage about every 30 s, even without faults; to see whether they began with the faults, "
+        "'shop' sees an outage about every 30 s, even without faults; to see whether the outages began with "
+        "the faults, "
         "give the first step a longer delayBeforeSeconds",
     ),
     (
@@ -188,7 +189,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (assertions.NoBaselineRate(SHORTAGE), f"{SHORTAGE_TEXT} before the first fault"),
     (
         assertions.NoRateDuringFaults("db"),
-        "no traffic data for db during the faults: it was removed, or refused connections",
+        "no traffic data for db during the faults: the proxy was removed, or refused connections",
     ),
     (assertions.RequestsNotCountable("db"), "db does not relay HTTP, so its requests cannot be counted"),
     (
@@ -198,7 +199,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         assertions.BaselineRateTooLow("db", 0.5),
-        "only 0.5 requests per second reached db before the first fault: too few",
+        "only 0.5 requests per second reached db before the first fault: too few to detect an open circuit breaker",
     ),
     (
         assertions.RequestsStopped("db", 14, 10),
@@ -243,7 +244,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (execution.ConditionNotEvaluated("then", "no value"), "it is unknown whether the step 'then' should run: no value"),
     (execution.StartHookFailed("warm", STATUS_503), f"'warm' failed, so no fault was injected: {FAILURE}"),
-    (execution.EndHookFailed("mark", STATUS_503), f"the last hook 'mark' failed: {FAILURE}"),
+    (execution.EndHookFailed("mark", STATUS_503), f"the end hook 'mark' failed: {FAILURE}"),
     (execution.NoNodeMatched(), "no node matched"),
     (execution.NoConditionHeld(), "no step ran, because no condition was met"),
     (
@@ -271,7 +272,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.CancelRequested(), "cancelled"),
     (execution.CancelRequested("enough"), "enough"),
     (execution.HaltRequested("smoke"), "halted: smoke"),
-    (execution.SubmitterTokenRevoked("ci"), "the token of ci, who submitted it, was revoked"),
+    (execution.SubmitterTokenRevoked("ci"), "the token of ci, who submitted the task, was revoked"),
     (execution.ReplacedBySchedule(), "replaced"),
     (execution.RestoredFromBackup(), "halted: the cluster was restored from a backup"),
     (execution.RolloutPosition(2, 3, 2), "in stage 2 of 3 (2 nodes)"),
@@ -281,15 +282,18 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
     (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
     (search.EntryLost("n1", "nodeFailed"), "no node with the entry proxy is left; the last one was n1: nodeFailed"),
-    (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run it again"),
-    (search.FindingsFull(), "no more weak spots can be stored: fix these, or list them in `known`"),
+    (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run the search again"),
+    (search.FindingsFull(), "no more weak spots can be stored: fix the ones found, or list them in `known`"),
     (search.FailureBudgetSpent(), "the limit on failed requests was reached: raise `failedRequestsAtMost`"),
     (search.FailureBudgetSpent(50), "50 requests failed, which is the limit: raise `failedRequestsAtMost`"),
     (
         search.SearchOutOfTime(300),
         "the search ran out of time: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
     ),
-    (search.SetInDoubt(UndecidedReason.RARE), "too few requests used them: send more, or raise `customersPercent`"),
+    (
+        search.SetInDoubt(UndecidedReason.RARE),
+        "too few requests met these faults: send more, or raise `customersPercent`",
+    ),
     (search.SetRunEnded("paused"), "paused"),
     (search.BrokenSetHadIdleFault(), "the service broke, and one of these faults had touched nothing"),
     (
@@ -303,7 +307,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (search.SetsUndecided(1, 3, "sets", ("a",), SILENT), f"1 of 3 sets undecided, such as a: {SILENT_TEXT}"),
     (
         search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
-        "it was not finished: the search ran out of time: raise `deadlineSeconds`",
+        "the search was not finished: the search ran out of time: raise `deadlineSeconds`",
     ),
     (
         search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", False),
@@ -322,7 +326,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         search.CandidatesTouchedNothing(DB),
-        "db touched nothing: send requests that use each proxy, and name those that do not speak HTTP/1.1 in "
+        "db touched nothing: send requests that use each proxy, and list the proxies that do not speak HTTP/1.1 in "
         "`everybody`",
     ),
     (search.WeakSpotsFound(1, 30, ("a", "b")), "1 weak spot in 30 s: a + b"),
@@ -366,7 +370,7 @@ def test_an_explanation_has_a_form_with_keywords_and_a_plain_one() -> None:
         "stepFailed: the step 'one' was lost on n2: peerRestarted; in stage 1 of 2 (1 node)"
     )
     assert describe_explanation(explanation, plain=True) == (
-        "a step failed: the step 'one' was lost on n2: its peer was restarted; in stage 1 of 2 (1 node)"
+        "a step failed: the step 'one' was lost on n2: the node's peer was restarted; in stage 1 of 2 (1 node)"
     )
 
 

@@ -86,6 +86,7 @@ def test_stages_are_long_enough_for_their_probe(interval: int) -> None:
         assert resolved(growth, probe=probe)
         return
     with pytest.raises(
-        InvalidDocument, match=r"stages of 20 s: too short .* expected fewer seconds, or stages of at least 21 s"
+        InvalidDocument,
+        match=r"a stage lasts only 20 s: too short .* expected a smaller hiccupSeconds, or stages of at least 21 s",
     ):
         resolved(growth, probe=probe)

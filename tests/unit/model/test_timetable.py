@@ -67,7 +67,7 @@ def test_once() -> None:
 
 
 def test_a_schedule_without_any_time_is_not_due_at_every_moment() -> None:
-    with pytest.raises(ValueError, match="found no time"):
+    with pytest.raises(ValueError, match="no cron line, time or mean interval"):
         next_due_ms(ScheduleTiming(), 1000, "")
 
 

@@ -153,15 +153,15 @@ def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch
     ("expression", "found", "suggestion"),
     [
         ("{{ prxy }}", "{{ prxy }}: the unknown name prxy", "proxy"),
-        ("{{ slow.mss }}", '{{ slow.mss }}: no "mss" there', "ms"),
+        ("{{ slow.mss }}", '{{ slow.mss }}: the unknown key "mss"', "ms"),
         ("{{ slow.ms * 2 }}", "mul in an expression", None),
         ("{{ 2 ** 9 }}", "pow in an expression", None),
         ("{{ proxy + 1 }}", "as an operand of +", None),
         ("{{ 1 / 0 }}", "division by zero", None),
         ("{{ (5 if slow.ms == 0) - 1 }}", "no else section", None),
-        ('{{ slow["\\ud800"] }}', "no expression", None),
+        ('{{ slow["\\ud800"] }}', "an invalid expression", None),
         ("{{ proxy | uper }}", "the filter uper", "upper"),
-        ("{{ proxy.__class__ }}", 'no part "__class__"', None),
+        ("{{ proxy.__class__ }}", 'no key or index "__class__"', None),
         ("{{ range(9) }}", "call in an expression", None),
         ("{{ proxy", "{{ without }}", None),
         ("{% if proxy %}{{ proxy }}", "", None),
@@ -275,12 +275,12 @@ def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
 @pytest.mark.parametrize(
     ("condition", "found", "suggestion"),
     [
-        ("steps.slwo.touched > 3", 'no "slwo" there', None),
-        ("steps.resets.touched > 3", 'no "resets" there', None),
+        ("steps.slwo.touched > 3", 'the unknown key "slwo"', None),
+        ("steps.resets.touched > 3", 'the unknown key "resets"', None),
         ("zone", 'the text "eu-1"', None),
         ("zoen == 'eu-1'", "the unknown name zoen", "zone"),
-        ("probes.answers.bad == 0", 'no "answers" there', None),
-        ("zone ==", "no expression", None),
+        ("probes.answers.bad == 0", 'the unknown key "answers"', None),
+        ("zone ==", "an invalid expression", None),
     ],
 )
 def test_a_condition_that_nobody_could_decide(condition: str, found: str, suggestion: str | None) -> None:

@@ -263,7 +263,7 @@ def test_a_run_keeps_each_reason() -> None:
         UNFOLLOWED_OTHER,
     ):
         assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "it would be dropped without a word"
-        assert describe_missed_traffic({reason: 3}).startswith("not followed: 3 requests after ")
+        assert describe_missed_traffic({reason: 3}).startswith("could not parse 3 requests after ")
 
 
 @pytest.mark.parametrize(
