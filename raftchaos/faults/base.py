@@ -67,7 +67,7 @@ class Host:
     mitm_proxies: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
     clusters: Callable[[], Mapping[str, tuple[str, ...]]] = dict
-    """Returns the proxies in front of the servers of each upstream cluster, by the cluster's first proxy."""
+    """Returns, for each proxy whose upstream is a cluster of servers, the proxies in front of those servers."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
@@ -82,7 +82,7 @@ class Host:
 
     @property
     def owner(self) -> str:
-        """An ID of this peer for the names of rules, cgroups and marks, which all peers on a machine share."""
+        """An ID of this peer, which tells its rules, cgroups and marks apart from those of other local peers."""
         return directory_id(self.data_dir)
 
 
@@ -116,14 +116,14 @@ class Fault(Protocol):
 
     @property
     def kind(self) -> str:
-        """Either `continuous` (revertible, and active under a lease) or `oneShot` (neither)."""
+        """Either `continuous` (active under a lease until it is reverted) or `oneShot` (cannot be reverted)."""
         ...
 
     @property
     def revert_seconds(self) -> float:
         """The longest time that `revert` takes.
 
-        Adding `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`.
+        This time plus `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`.
         """
         ...
 
@@ -151,7 +151,7 @@ class Fault(Protocol):
         ...
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
-        """Convert the parameters of a log entry into the object that `resolve`, `dry_run` and `inject` receive.
+        """Convert parameters from the Raft log into the object that `resolve`, `dry_run` and `inject` receive.
 
         Raises:
             UsageError: If the parameters are invalid, which can happen if another release wrote them.
@@ -198,8 +198,8 @@ class Fault(Protocol):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Revert the fault on one target, and return its effect counters since the last `inject`.
 
-        The counters include `touched`. This is idempotent, and succeeds if the target no longer exists. A one-shot
-        fault only returns its counters.
+        The counters include `touched`, which is zero if the fault had no effect. This method is idempotent, and
+        succeeds if the target no longer exists. A one-shot fault only returns its counters.
 
         Raises:
             RaftchaosError: If the fault is still active.
@@ -244,8 +244,8 @@ class Fault(Protocol):
         """Return the key and target of each active injection, or None if they cannot be determined.
 
         The result must be read back from the kernel, the processes or the data plane, not from memory. Keys and targets
-        are exactly those given to `inject`. A fault that may belong to no run of this peer can have any descriptive
-        key.
+        are exactly those given to `inject`. If an active fault cannot be matched to a run of this peer, its key can be
+        any descriptive text.
         """
         ...
 
@@ -261,7 +261,7 @@ class CatalogueFault(Generic[P]):
     ends_targets = False
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        """Create the fault. `parameters` repeats the entry's parameter class to give `decode` a precise type."""
+        """Create the fault. `parameters` is the class of `catalogue.parameters`, and gives `decode` a precise type."""
         self._catalogue = catalogue
         self._parameters = parameters
         self._host = host
@@ -282,11 +282,11 @@ class CatalogueFault(Generic[P]):
         return self._catalogue.revert_seconds
 
     def unsupported_reason(self) -> str | None:
-        """Describe the entry's requirements that this machine does not meet, or return None."""
+        """Describe the fault's requirements that this machine does not meet, or return None."""
         return capabilities.unsupported_reason(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
-        """Convert the parameters of a log entry into this fault's parameter class. Raises `UsageError`."""
+        """Convert parameters from the Raft log into this fault's parameter class. Raises `UsageError`."""
         try:
             return parse_model_or_raise(self._parameters, parameters)
         except InvalidDocument as error:
@@ -294,7 +294,7 @@ class CatalogueFault(Generic[P]):
             raise UsageError(
                 f"found {problem['found']} in {problem['path'] or 'the parameters'} of the fault {self.type}, expected "
                 f"{problem['expected']}",
-                hint="this node may run another release than the one that accepted the task",
+                hint="this node may run a different release than the one that accepted the task",
             ) from None
 
     def dry_run(self, parameters: P, target: str) -> str | None:

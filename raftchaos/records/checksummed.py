@@ -59,7 +59,7 @@ def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
         # A file system may extend a file before it writes the data, which then reads as zeros after a power failure.
         is_torn_write = nonzero_end <= offset or (nonzero_end < end and nonzero_end <= torn_write_boundary)
         if end <= size and not is_torn_write:
-            damaged_part = "the head of the record" if end == body_offset else "the record"
+            damaged_part = "the header of the record" if end == body_offset else "the record"
             raise ValueError(f"{damaged_part} at byte {start + offset} does not match its checksum")
         return
 
@@ -78,10 +78,10 @@ def unseal(header: bytes, data: bytes) -> bytes:
     body = data[offset + _BODY_OFFSET :]
     head_end = offset + _RECORD_HEAD.size
     if len(data) < offset + _BODY_OFFSET or _HEAD_CHECKSUM.unpack_from(data, head_end)[0] != zlib.crc32(head):
-        raise ValueError("its head is cut off, or does not match its checksum")
+        raise ValueError("its record header is truncated or does not match its checksum")
     length, checksum = _RECORD_HEAD.unpack(head)
     if len(body) != length:
-        raise ValueError(f"it holds {len(body)} bytes after its head, expected {length}: it is cut off or grew")
+        raise ValueError(f"its content has {len(body)} bytes instead of {length}: the file was truncated or extended")
     if zlib.crc32(body) != checksum:
         raise ValueError("its checksum does not match its content")
     return body

@@ -28,7 +28,7 @@ _UNVERSIONED: Final = "record"
 
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
 """The hint for a command or snapshot of a later version."""
-EARLIER_BUILD_HINT: Final = "an earlier build wrote it: run that build on this peer too, or create a new cluster"
+EARLIER_BUILD_HINT: Final = "an earlier build wrote this data: run that build on this peer too, or create a new cluster"
 """The hint for a command or snapshot of an earlier version."""
 
 
@@ -39,7 +39,7 @@ class Format:
     name: str
     version: int
     remedy: str
-    """The advice for a file of another version, other than running the build that wrote it."""
+    """What a user can do about a file of another version, apart from running the build that wrote it."""
 
     @property
     def header(self) -> bytes:
@@ -89,10 +89,10 @@ DATA_DIRECTORY: Final = Format(
 Its version also covers what has no header of its own (keys and certificates, the audit trail), and it rises with the
 version of the replicated state, so that a peer refuses the directory before it opens the Raft log.
 """
-HALTS: Final = Format("halts", 1, "move the file away, which forgets the halts that only this peer knows")
+HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
 PROXIES: Final = Format("proxies", 1, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
-TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack what this node saw")
+TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """Faults can outlive the build that injected them. If this version ever rises, keep reading the earlier ones."""

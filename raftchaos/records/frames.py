@@ -29,7 +29,7 @@ def frame_receiver(message_type: type[T], on_message: Callable[[T], None], max_b
             try:
                 message = unpack(body, message_type)
             except ValueError as error:
-                raise FrameError(f"no message: {error}") from None
+                raise FrameError(f"invalid message: {error}") from None
             on_message(message)
 
     return on_data

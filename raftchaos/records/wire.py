@@ -56,7 +56,7 @@ class FrameDecoder:
             return None
         (size,) = LENGTH_PREFIX.unpack_from(buffer)
         if size > self.max_body_bytes:
-            raise FrameError(f"it announced a frame of {size} bytes, at most {self.max_body_bytes} are accepted")
+            raise FrameError(f"the frame is too large ({size} bytes); the limit is {self.max_body_bytes}")
         end = LENGTH_PREFIX.size + size
         if len(buffer) < end:
             return None
@@ -69,7 +69,7 @@ def encode(message: Mapping[str, Any]) -> bytes:
     """Encode a message as a frame. Raises FrameError if it is too large."""
     body: bytes = msgpack.packb(message)
     if len(body) > limits.MAX_CONTROL_FRAME_BYTES:
-        raise FrameError(f"a message of {len(body)} bytes, at most {limits.MAX_CONTROL_FRAME_BYTES} are accepted")
+        raise FrameError(f"the message is too large ({len(body)} bytes); the limit is {limits.MAX_CONTROL_FRAME_BYTES}")
     return frame(body)
 
 
@@ -78,7 +78,7 @@ def decode(body: bytes) -> dict[str, Any]:
     try:
         message = msgpack.unpackb(body)
     except ValueError as error:
-        raise FrameError(f"no message: {error}") from None
+        raise FrameError(f"invalid message: {error}") from None
     if not isinstance(message, dict) or not all(isinstance(key, str) for key in message):
         raise FrameError("the message is not a map with string keys")
     return message
@@ -104,7 +104,7 @@ def send_request(connection: socket.socket, request: Mapping[str, Any], deadline
         connection.settimeout(remaining_seconds)
         data = connection.recv(_RECEIVE_BYTES)
         if not data:
-            raise ConnectionError("it closed the connection")
+            raise ConnectionError("the other process closed the connection")
         decoder.feed(data)
     response = decode(body)
     if response.get("id") != request["id"]:

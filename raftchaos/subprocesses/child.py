@@ -1,6 +1,7 @@
 """Supervision of a helper process with which the main process communicates over a socket pair.
 
-The supervisors of the analyst and of the probe process derive from `ChildProcess`.
+The supervisors of the analyst (the process that records and analyzes metrics) and of the probe process derive from
+`ChildProcess`.
 """
 
 from __future__ import annotations
@@ -143,7 +144,9 @@ class ChildProcess(ABC):
         for outcome in outcomes:
             if isinstance(outcome, Exception) and not isinstance(outcome, OSError | FrameError):
                 raise outcome
-        return next((str(outcome) for outcome in outcomes if isinstance(outcome, str | Exception)), "it has ended")
+        return next(
+            (str(outcome) for outcome in outcomes if isinstance(outcome, str | Exception)), "the process has exited"
+        )
 
     async def _watch_silence(self) -> str:
         """Return the reason to stop once the process has been silent for too long or is no longer needed.
@@ -157,8 +160,8 @@ class ChildProcess(ABC):
             self._silent_seconds += 1
             self._on_tick()
             if not self._should_run.is_set():
-                return "it is not needed"
-        return f"it was silent for {self._timeouts()[0]} s"
+                return "the process is no longer needed"
+        return f"the process was silent for {self._timeouts()[0]} s"
 
     async def _write_loop(self, sock: socket.socket) -> None:
         loop = asyncio.get_running_loop()

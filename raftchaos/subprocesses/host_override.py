@@ -76,7 +76,9 @@ def exec_with_overrides(
             store: _extend_java_keystore(store.read_bytes(), system_pem, extra_pem) for store in _find_java_keystores()
         }
     except OSError as error:
-        raise UsageError(f"cannot read {error.filename}: {error.strerror}; expected a file with CAs") from None
+        raise UsageError(
+            f"cannot read {error.filename}: {error.strerror}; expected a file of CA certificates"
+        ) from None
     _bind_mount_copies(copies)
     for host, address in hosts.items():
         _check_resolution(host, address)
@@ -97,7 +99,8 @@ def system_ca_bundles() -> list[str]:
     bundles = [path for path in _SYSTEM_CA_BUNDLES if os.path.exists(path)]
     if not bundles:
         raise HostEnvironmentError(
-            f"found no CAs, expected {_SYSTEM_CA_BUNDLES[0]}", hint="install the package ca-certificates"
+            f"this machine has no CA bundle, such as {_SYSTEM_CA_BUNDLES[0]}",
+            hint="install the package ca-certificates",
         )
     return bundles
 
@@ -191,7 +194,8 @@ def _bind_mount_copies(copies: Mapping[Path, bytes]) -> None:
                 call_libc("mount", os.fsencode(copy), os.fsencode(target), None, _MS_BIND, None)
     except OSError as error:
         raise HostEnvironmentError(
-            f"the command was not started, as it would reach the real hosts: no mount at {target}: {error.strerror}",
+            f"the command was not started, as it would reach the real hosts: cannot mount over {target}: "
+            f"{error.strerror}",
             hint="run this as root, or allow user namespaces: `sysctl -a | grep userns` shows what forbids them",
         ) from None
 
@@ -204,6 +208,6 @@ def _check_resolution(host: str, address: str) -> None:
     if resolved != {address}:
         actual = ", ".join(resolved) or "no address"
         raise HostEnvironmentError(
-            f"the command was not started: it would find {host} at {actual}, not at {address}",
-            hint="let `files` come first in the line `hosts:` of /etc/nsswitch.conf, and stop nscd",
+            f"the command was not started: {host} would resolve to {actual} instead of {address}",
+            hint="put `files` first in the `hosts:` line of /etc/nsswitch.conf, and stop nscd",
         )

@@ -56,7 +56,7 @@ def free_port() -> int:
 
 
 def new_mark(family: str = "") -> str:
-    """Return a new mark. If it has a family, `find_marked(family)` also finds its processes."""
+    """Return a new mark. `family` is an optional prefix, by which `find_marked` finds a whole group of marks."""
     suffix = secrets.token_hex(8)
     return f"{family}.{suffix}" if family else suffix
 
@@ -215,7 +215,7 @@ class LoggedProcess:
         deadline = time.monotonic() + timeout
         while not await asyncio.to_thread(responds_ok, address, path):
             if not self.running:
-                raise self.startup_error("ended while it started")
+                raise self.startup_error("exited during startup")
             if time.monotonic() > deadline:
                 raise self.startup_error(f"was not ready within {timeout:.0f} s")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)

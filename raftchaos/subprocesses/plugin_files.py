@@ -27,8 +27,8 @@ def plugin_executable(folder: Path | None, name: str, *, for_owner: bool = False
     """
     if folder is None:
         raise Refused(
-            "this peer runs no commands of experiments: it has no folder of plug-ins",
-            hint="its operator starts it with --plugins DIR",
+            "this peer runs no commands of experiments, because it has no plug-in folder",
+            hint="ask the peer's operator to start it with --plugins DIR",
         )
     problem = validate_executable(folder / name, for_owner=for_owner)
     if problem:
@@ -74,5 +74,5 @@ def validate_executable(path: Path, *, for_owner: bool = False) -> str | None:
         if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             return f"{checked_path} can be changed by other users"
     if spawn.is_replaceable_by_others(path.parent):
-        return f"another user can put something else in the place of a folder above {path.parent.parent}"
+        return f"another user can replace a parent folder of {path.parent.parent}"
     return None if os.access(path, os.X_OK) and path.is_file() else f"{path} is not an executable file"

@@ -2,8 +2,8 @@
 
 Such a process gives up its privileges in two steps. After `drop_privileges`, it is an unprivileged user and can open
 only what any user can. After `seal`, it can use only the file descriptors that it already has. Anything that it needs
-later is opened by helpers (privilege separation). It creates them with `fork_helper` before sealing, and each keeps the
-privileges that the process had at that moment.
+later is opened by helpers (privilege separation). The process creates these helpers with `fork_helper` before sealing,
+and each helper keeps the privileges that the process had at that moment.
 
 `python -m raftchaos.subprocesses.sandbox` prints which protections work on this machine. This module uses only the
 standard library.
@@ -143,7 +143,7 @@ def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:
 def _switch_to_sandbox_user() -> None:
     """Switch to the sandbox user, provided that the main process can still kill this process afterward."""
     if os.geteuid() != 0:
-        raise OSError(0, "the peer is not root, so they run as its user")
+        raise OSError(0, "the peer is not root, so sandboxed processes run as the peer's user")
     effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
     if missing := [name for name, bit in _REQUIRED_CAPABILITIES.items() if not effective_capabilities >> bit & 1]:
         raise OSError(0, f"the peer lacks {', '.join(missing)}")

@@ -102,9 +102,10 @@ def sandbox_environment() -> dict[str, str]:
 
 
 def minimal_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the environment for an external program, which never includes a token of raftchaos.
+    """Return the environment for an external program, which never includes a raftchaos access token.
 
-    It holds the user, the locale, basic directories, the marks by which the process can be found later, and `extra`.
+    It holds the user, the locale, basic directories, the `RAFTCHAOS_*` variables that identify the process later, and
+    `extra`.
     """
     passed_variables = {
         name: value

@@ -166,7 +166,10 @@ class AsyncUndoJournal:
         await asyncio.get_running_loop().run_in_executor(self._thread, save)
 
     async def compact(self, forget: Iterable[str]) -> bool:
-        """Compact the file if it is large enough, dropping the done records of `forget`. Returns whether it was."""
+        """Compact the file if it is large enough, and return whether it was compacted.
+
+        The done records of the runs in `forget` are dropped.
+        """
         if not self._file.needs_compaction:
             return False
         forgotten = tuple(forget)
@@ -199,7 +202,7 @@ class AsyncUndoJournal:
             if await shielded(self._current_write):
                 return
             if self._clock.boot() > deadline:
-                raise Refused(f"another process holds the undo journal for {_LOCK_TIMEOUT_SECONDS:g} s")
+                raise Refused(f"another process has kept the undo journal locked for {_LOCK_TIMEOUT_SECONDS:g} s")
             await asyncio.sleep(_LOCK_POLL_SECONDS)
 
     def _try_write(self, write: Callable[[], object]) -> bool:

@@ -1,7 +1,7 @@
 """A copy of the undo journal's open records outside the data directory.
 
 A user may empty the data directory after its peer was killed with active faults. The mirror lets the next start revert
-them anyway. Like faults in the kernel and in processes, it lasts until the machine reboots.
+them anyway. The mirror is lost when the machine reboots, which also ends those faults.
 """
 
 from __future__ import annotations

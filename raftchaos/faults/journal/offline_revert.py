@@ -4,8 +4,8 @@
 
 A worker process does the work, because a process that is blocked on a disk cannot exit and would block the user's
 shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will report
-again. If it misses that deadline, the caller returns and the worker continues alone. `--patience` is the number of
-seconds for which failed reverts are retried.
+again. If the worker misses that deadline, the caller returns and the worker continues alone. `--patience` is the number
+of seconds for which failed reverts are retried.
 """
 
 from __future__ import annotations
@@ -76,18 +76,22 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
     if report.get("ended"):
         raise HostEnvironmentError(
             f"the revert process ended with exit code {report['ended']}",
-            hint=f"see its output: {shlex.join([*command[:-1], '0'])}",
+            hint=f"to see its output, run: {shlex.join([*command[:-1], '0'])}",
         )
     if "found" not in report:
         raise HostEnvironmentError(
             f"the undo journal in {data_dir} could not be read: its disk is not responding",
-            hint="its faults end with the lease of its peer; check the disk",
+            hint="check the disk; the faults will end when the peer's lease expires",
         )
     return OfflineRevertResult(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
 
 
 def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
-    """Return the worker's last report, once it has exited or has missed the deadline for its next one."""
+    """Return the worker's last report, once it has exited or has missed the deadline for its next one.
+
+    A report has `within` (seconds until the next report), `found` (all open runs) and `left` (the problem of each
+    unfinished run). `ended` is added with the worker's exit code once it has exited.
+    """
     assert worker.stdout is not None
     report: dict[str, Any] = {"within": _STARTUP_TIMEOUT_SECONDS}
     with worker.stdout as pipe:
@@ -121,7 +125,7 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
     _send_report(_DISK_TIMEOUT_SECONDS)
     if not (data_dir / "undo").is_dir() and not JournalMirror(data_dir).open_records():
         hint = "pass the --data-dir of the peer that you want to clean up"
-        raise NotFound(f"found no undo journal in {data_dir}", hint=hint)
+        raise NotFound(f"there is no undo journal in {data_dir}", hint=hint)
     journal = UndoJournal(data_dir)
     with contextlib.suppress(LockTimeoutError):
         journal.recover(_LOCK_TIMEOUT_SECONDS)
@@ -136,7 +140,7 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
         records = journal.open_records()
         all_runs.update((record.run, None) for record in records)
         in_progress = dict.fromkeys(
-            (record.run for record in records), "an undo step has not ended: it may wait for a disk"
+            (record.run for record in records), "an undo step is still running, possibly blocked on disk I/O"
         )
         _send_report(_PASS_TIMEOUT_SECONDS, found=list(all_runs), left=in_progress)
         still_active = reverter.undo(records)
@@ -147,7 +151,7 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
             problems |= _mark_done_and_unlock(journal, reverter)
         else:
             problems |= dict.fromkeys(
-                reverter.unmarked, "it was reverted, but its peer holds the undo journal: try again"
+                reverter.unmarked, "the run was reverted, but the peer has locked the undo journal; try again"
             )
             reverter.require_second_pass()
         _send_report(

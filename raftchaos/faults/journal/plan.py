@@ -77,9 +77,9 @@ class UndoPass:
     def undo_all(self, records: Iterable[UndoRecord]) -> Iterator[tuple[UndoRecord, Effects, str]]:
         """Execute the plans of many records. Every step is attempted, even if others fail.
 
-        Steps that can be batched run first. The records follow, those with slow steps last, so that a hung plug-in
-        delays no other fault. Within a record, slow injections are reverted concurrently after the others. The steps of
-        one injection run in reverse order.
+        Steps that can be batched run first. The remaining steps run record by record. Records with slow steps come
+        last, so that a hung plug-in delays no other fault. Within a record, slow injections are reverted concurrently
+        after the others. The steps of one injection run in reverse order.
 
         Yields:
             Each record when it is finished, the counters of its faults, and a description of what failed ("" on
@@ -93,25 +93,27 @@ class UndoPass:
     def _run_batches(self, records: Sequence[UndoRecord]) -> list[dict[int, StepOutcome]]:
         """Run the steps that can be batched, and return each record's outcomes by the step's index in its plan.
 
-        If a plan repeats a step, only the occurrence that is due first is batched. The other must run in its place
-        between other steps.
+        If a plan repeats a step, only its last occurrence is batched, since plans run in reverse. Earlier occurrences
+        run individually, in their normal order.
         """
         outcomes: list[dict[int, StepOutcome]] = [{} for _ in records]
         for kind in (*_BATCH_HANDLERS, "proxy.revert"):
-            positions: list[tuple[int, int]] = []
+            step_locations: list[tuple[int, int]] = []
             for record_index, record in enumerate(records):
                 index_by_step = {repr(step): index for index, step in enumerate(record.plan) if step.get("do") == kind}
-                positions += [(record_index, index) for index in index_by_step.values()]
-            if not positions:
+                step_locations += [(record_index, index) for index in index_by_step.values()]
+            if not step_locations:
                 continue
             try:
                 handler = self.revert_on_proxies if kind == "proxy.revert" else _import_handler(_BATCH_HANDLERS[kind])
-                batch_outcomes = list(handler([records[record_index].plan[index] for record_index, index in positions]))
+                batch_outcomes = list(
+                    handler([records[record_index].plan[index] for record_index, index in step_locations])
+                )
             except Exception as error:  # noqa: BLE001 - a failed batch must not stop the other steps
                 batch_outcomes = [RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")] * len(
-                    positions
+                    step_locations
                 )
-            for (record_index, index), outcome in zip(positions, batch_outcomes, strict=True):
+            for (record_index, index), outcome in zip(step_locations, batch_outcomes, strict=True):
                 outcomes[record_index][index] = outcome
         return outcomes
 
@@ -166,7 +168,7 @@ class UndoPass:
         if name in _BATCH_HANDLERS:
             return lambda step: _import_handler(_BATCH_HANDLERS[name])([step])[0]
         if name not in _STEP_HANDLERS:
-            raise RevertFailed(f"this release knows no undo step {name!r}")
+            raise RevertFailed(f"this release does not know the undo step {name!r}")
         handler: Callable[[UndoStep], dict[str, int]] = _import_handler(_STEP_HANDLERS[name])
         return handler
 
@@ -187,7 +189,7 @@ class UndoPass:
             response = self._request(path, {"id": 1, "do": "revert", "what": keys})
         except (OSError, ValueError) as error:
             reason = str(error) or type(error).__name__
-            return RevertFailed(f"the proxy process behind {path} does not respond: {reason}")
+            return RevertFailed(f"the proxy process at {path} does not respond: {reason}")
         if response is None:
             return {}
         if response.get("error") is not None:
@@ -211,7 +213,7 @@ class UndoPass:
                 connection.close()
                 del self._connections[path]
                 if attempt == 2 or not isinstance(error, ConnectionError):
-                    raise  # Otherwise the process may just have died, which reconnecting will show.
+                    raise  # A first ConnectionError is retried, to find out whether the process has died.
         raise AssertionError("unreachable")
 
 

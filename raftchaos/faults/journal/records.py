@@ -18,8 +18,9 @@ MAGIC: Final = formats.UNDO_JOURNAL.header
 UndoStep = dict[str, Any]
 """An idempotent action that reverts part of a fault, as plain data.
 
-`do` names the action, `fault` is the fault's position in the experiment's step, and `use` is the injection's position
-in the record. The steps of one injection run sequentially, while different injections may be reverted concurrently.
+`do` names the action, `fault` is the fault's index in the experiment's step, and `use` is the index of the injection
+(one fault on one target) within the record. The steps of one injection run sequentially, while different injections may
+be reverted concurrently.
 """
 Effects = tuple[dict[str, int], ...]
 """The effect counters of each fault of a run."""
@@ -31,7 +32,7 @@ class UndoRecord:
 
     run: str
     epoch: int
-    """The journal's epoch when the record was opened."""
+    """The journal's epoch (its count of reverts by other processes) when the record was opened."""
     kind: str
     """Either `continuous` or `oneShot`."""
     plan: tuple[UndoStep, ...]
@@ -42,7 +43,7 @@ class UndoRecord:
     by: str = ""
     """The process that reverted the run: `main`, `reaper` or `command`."""
     holder: str = ""
-    """The PID and start time of the process with which the faults end, or "" if they end with the node's lease."""
+    """The PID and start time of the process whose exit ends the faults, or "" if the node's lease governs them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +93,7 @@ class JournalContents:
                 if run in self.records:  # Otherwise compaction has dropped the run.
                     self._apply_done(replace(self.records[run], done=True, effects=effects, by=entry["by"]))
             else:
-                raise ValueError(f"the record that ends at byte {end} is of the unknown kind {entry['t']!r}")
+                raise ValueError(f"the record that ends at byte {end} has the unknown kind {entry['t']!r}")
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"the record that ends at byte {end} lacks a field: {error}") from None
 
@@ -140,7 +141,7 @@ def parse_journal(data: bytes, source: str = "the undo journal") -> JournalConte
     if len(data) < len(MAGIC) and MAGIC.startswith(data.rstrip(b"\0")):
         return JournalContents({}, 0)
     if not data.startswith(MAGIC):
-        raise ValueError("it does not begin as an undo journal does")
+        raise ValueError("the file does not start with an undo journal header")
     return JournalContents({}, len(MAGIC)).extended(data[len(MAGIC) :])
 
 

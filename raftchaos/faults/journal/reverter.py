@@ -61,7 +61,7 @@ class Reverter:
             try:
                 effects, problem = self._in_progress[record.run].result(max(0.0, deadline - time.monotonic()))
             except TimeoutError:
-                problems[record.run] = "an undo step has not ended yet: it may wait for a disk"
+                problems[record.run] = "an undo step is still running, possibly blocked on disk I/O"
             else:
                 del self._in_progress[record.run]
                 problems[record.run] = self._record_outcome(record.run, effects, problem)
@@ -73,7 +73,10 @@ class Reverter:
         return problem
 
     def require_second_pass(self) -> None:
-        """Make the next pass revert the unmarked runs again. Without the lock, an injection may have raced with it."""
+        """Make the next pass revert the unmarked runs again.
+
+        Call this after a pass without the journal's lock, which may have raced with an injection.
+        """
         self._earlier_effects |= self.unmarked
         self.unmarked.clear()
 

@@ -5,9 +5,10 @@ The directory `undo` in the data directory contains these files:
 - `journal` holds the records, and is append-only between compactions.
 - `lock` is an flock. The main process holds it from its checks to the end of an injection, and the reaper holds it
   while it reverts. Subprocesses of an injection inherit it.
-- `epoch` is a counter. A process that reverts the records of a live main process increments it, so that the main
-  process notices.
-- `past-*` holds the effect counters of the completed beats of a pulsing run.
+- `epoch` is a counter. It is incremented when another process reverts the records of a live main process, so that the
+  main process notices.
+- `past-*` holds the effect counters of a pulsing run (one that is switched on and off) for its completed *beats*, or
+  active periods.
 
 The reaper imports this module, so it is synchronous and has few dependencies.
 """
@@ -58,8 +59,8 @@ class UndoJournal:
 
     Raises:
         DataCorrupt: If the file is damaged.
-        HostEnvironmentError: If the journal cannot be written, or other users can write to the data directory. They
-            could otherwise add undo steps, which usually run as root.
+        HostEnvironmentError: If the journal cannot be written, or other users can write to the data directory. Such
+            users could add undo steps, which usually run as root.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -98,7 +99,7 @@ class UndoJournal:
     def try_lock(self) -> bool:
         """Take the lock if it is free, without waiting, and return whether that succeeded."""
         if self._is_locked:
-            raise RuntimeError("this process has the undo journal's lock already")
+            raise RuntimeError("this process already holds the undo journal's lock")
         try:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -153,7 +154,7 @@ class UndoJournal:
         if not text.strip(b"\0"):
             return 0  # A power failure lost the first write, and also ended the main process.
         if len(text) != _EPOCH_DIGITS + 1 or not text[:-1].isdigit():
-            raise self._corruption_error(self._epoch_path, "found no number in it")
+            raise self._corruption_error(self._epoch_path, "it does not contain a number")
         return int(text)
 
     def increment_epoch(self) -> int:
@@ -190,7 +191,7 @@ class UndoJournal:
         """
         record = UndoRecord(run, self.epoch, kind, tuple(plan), holder=holder)
         if run in self.records():
-            raise ValueError(f"the run {run} is in the undo journal already")
+            raise ValueError(f"the run {run} is already in the undo journal")
         self._append(encode_open_entry(record), sync=not holder)
         if not holder:
             self._mirror.add(record)
@@ -338,7 +339,7 @@ class UndoJournal:
 
     def _require_lock(self) -> None:
         if not self._is_locked:
-            raise RuntimeError("the undo journal is written under its lock only")
+            raise RuntimeError("writing to the undo journal requires its lock")
 
     def _io_error(self, operation: str, error: OSError) -> HostEnvironmentError:
         return HostEnvironmentError(
@@ -349,6 +350,6 @@ class UndoJournal:
     def _corruption_error(self, path: Path, problem: str) -> DataCorrupt:
         return DataCorrupt(
             f"the undo journal {path} is damaged: {problem}",
-            hint="faults of an earlier start may be active: check the proxies and the network of this machine, "
-            f"revert what you find, then move {path} away and start again",
+            hint="faults from before the restart may still be active: check the proxies and the network of this "
+            f"machine, revert what you find, then move {path} away and start again",
         )

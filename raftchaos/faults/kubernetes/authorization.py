@@ -65,24 +65,24 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
 
     Raises:
         Refused: If either check fails.
-        ApiServerFailed: If the answer is unknown.
+        ApiServerFailed: If the Kubernetes API cannot be queried.
     """
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError as error:
-        raise Refused(f"it is unknown whether the node {node} allows faults: {error}", hint=error.hint) from None
+        raise Refused(f"cannot determine whether the node {node} allows faults: {error}", hint=error.hint) from None
     namespaces = {""} if radius.node else set[str]()
     if radius.node and consent_annotation(server.get(f"/api/v1/nodes/{node}")) != "enabled":
         raise Refused(
             f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
         )
-    protected = step.mandate.spared if step.mandate else ()
+    protected_namespaces = step.mandate.spared if step.mandate else ()
     checker = _ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
-        namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected}, ""))
+        namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected_namespaces}, ""))
     if radius.all_pods:  # The node's consent covers its pods, except those that opt out.
         for pod in _list_pods_on_node(server, node):
-            checker.check(pod, set(protected).difference(SYSTEM_NAMESPACES), "enabled")
+            checker.check(pod, set(protected_namespaces).difference(SYSTEM_NAMESPACES), "enabled")
     if step.mandate is not None:
         _check_user(server, step.mandate, namespaces)
 
@@ -95,7 +95,7 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
     Raises:
         Refused: If the user lacks access.
         NotFound: If a host cannot be resolved.
-        ApiServerFailed: If the answer is unknown.
+        ApiServerFailed: If the Kubernetes API cannot be queried.
     """
     if experiment.mandate is None or not (experiment.mandate.user or experiment.mandate.within):
         return
@@ -145,23 +145,23 @@ def _parse_addresses(texts: Iterable[str]) -> set[Address]:
 
 
 class _ConsentChecker:
-    """Checks the consent of pods, and caches that of their namespaces."""
+    """Checks whether pods consent to faults. The annotation of each namespace is fetched only once."""
 
     def __init__(self, server: Kubernetes) -> None:
         self._server = server
         self._consent_by_namespace = dict[str, str]()
 
-    def check(self, pod: Json, protected: Collection[str], default: str) -> str:
-        """Return a pod's namespace, or raise `Refused` if it is protected or the pod does not consent.
+    def check(self, pod: Json, protected_namespaces: Collection[str], default: str) -> str:
+        """Return a pod's namespace, or raise `Refused` if the namespace is protected or the pod does not consent.
 
         Args:
             default: The consent that applies if neither the pod nor its namespace has the annotation.
         """
         namespace = pod["metadata"]["namespace"]
         name = pod["metadata"]["name"]
-        if namespace in protected:
+        if namespace in protected_namespaces:
             raise Refused(
-                f"the fault would touch the pod {namespace}/{name}, which is protected", hint=_NARROW_TARGET_HINT
+                f"the fault would affect the pod {namespace}/{name}, which is protected", hint=_NARROW_TARGET_HINT
             )
         if namespace not in self._consent_by_namespace:
             self._consent_by_namespace[namespace] = consent_annotation(
@@ -169,15 +169,17 @@ class _ConsentChecker:
             )
         if consent_annotation(pod, self._consent_by_namespace[namespace] or default) != "enabled":
             hint = f"kubectl annotate namespace {namespace} {CONSENT_ANNOTATION}=enabled"
-            raise Refused(f"the fault would touch the pod {namespace}/{name}, which does not allow faults", hint=hint)
+            raise Refused(f"the fault would affect the pod {namespace}/{name}, which does not allow faults", hint=hint)
         return str(namespace)
 
 
 def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
     for namespace in sorted(namespaces):
         if impersonation.within and namespace != impersonation.within:
-            home = impersonation.within
-            message = f"it is unknown who applied it, so it may not affect anything outside the namespace {home}"
+            own_namespace = impersonation.within
+            message = (
+                f"the user who applied the experiment is unknown, so it is confined to the namespace {own_namespace}"
+            )
             raise Refused(message, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
         if impersonation.user and not is_allowed(
             server.request("POST", ACCESS_REVIEWS_PATH, build_access_review(impersonation, namespace))
@@ -216,7 +218,7 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
             yield resource
     if unmatched_uids:
         raise Refused(
-            f"the fault would touch a pod that Kubernetes does not list on {node} ({sorted(unmatched_uids)[0]})",
+            f"the fault would affect a pod that Kubernetes does not list on {node} ({sorted(unmatched_uids)[0]})",
             hint=_NARROW_TARGET_HINT,
         )
 

@@ -45,7 +45,7 @@ from raftchaos.threads import run_blocking
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""
-_RULES_LOST_REASON: Final = "its rules in nftables have lapsed, or were deleted"
+_RULES_LOST_REASON: Final = "its nftables rules have expired or were deleted"
 _IP_TRANSPARENT: Final = 19
 """From linux/in.h. TPROXY delivers connections only to sockets with this option."""
 _IPV6_TRANSPARENT: Final = 75
@@ -123,9 +123,9 @@ class PodRedirector:
             certificates = pod_certificates.read_from_volume(outbound_redirect.certificate_volume(pod), host)
             if terminate_tls and not certificates:
                 raise Refused(
-                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault_type} needs here",
+                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault_type} needs",
                     hint=f"give it the init container `raftchaos proxy trust {host}` "
-                    "(docs/how-to/payment-provider.md), or use a fault of connections, such as latency",
+                    "(docs/how-to/payment-provider.md), or use a connection-level fault, such as latency",
                 )
             targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
             self._resolved[targets[-1]] = PodPort(netns, port, calls=OutboundCalls(host, addresses, certificates))
@@ -142,10 +142,12 @@ class PodRedirector:
     def dry_run(self, target: str) -> str | None:
         """Describe the side effects of a fault on a target, or return None if there are none."""
         if self.is_pod_target(target) and (calls := self._resolved[target].calls):
-            return f"closes idle connections to {calls.host} first, and all new ones to its port at the end"
+            return (
+                f"closes idle connections to {calls.host} at the start, and all new connections to that port at the end"
+            )
         if not (self.is_pod_target(target) and self._resolved[target].has_tls_probes):
             return None
-        return f"also hits the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they are over TLS"
+        return f"also hits the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they use TLS"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that removes the redirect rule, and remember the rule for `start_redirect`."""
@@ -203,7 +205,7 @@ class PodRedirector:
                 else ("",) * 3
             )
         except OSError as error:
-            raise InjectionFailed(f"no proxy can intercept the calls of {name}: {error}") from None
+            raise InjectionFailed(f"cannot set up a proxy for the calls of {name}: {error}") from None
         scheme = HTTPS if calls.certificates else ""
         upstream = f"{scheme}{calls.host}:{port.port}"
         return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.netns.inode}:{port.port}")
@@ -230,7 +232,7 @@ class PodRedirector:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end
         port.redirecting_keys.add(key)
-        # Closing them may take longer than an injection is allowed to.
+        # Close the existing connections in the background, since that may exceed the injection's timeout.
         if port.calls and port.calls.closing_task is None:
             port.calls.closing_task = asyncio.create_task(
                 outbound_redirect.close_existing(port.netns, port.port, port.calls, existing)
@@ -306,7 +308,7 @@ class PodRedirector:
                 if rule.expires_at:
                     rule.expires_at = lease_end
         if problem is not None:
-            raise InjectionFailed(f"the lease of the rules cannot be extended: {problem}")
+            raise InjectionFailed(f"cannot extend the lease of the nftables rules: {problem}")
 
     def ended_early(self) -> dict[tuple[str, str], str]:
         """Return the injections whose rules have disappeared, each with the reason."""
@@ -341,7 +343,7 @@ def _listen_in_pod(netns: NetNamespace) -> socket.socket:
     except NamespaceGoneError as error:
         raise NotFound(str(error)) from None
     except (CommandError, OSError) as error:
-        raise InjectionFailed(f"no proxy can listen in the pod: {error}") from None
+        raise InjectionFailed(f"cannot open a listening socket in the pod: {error}") from None
 
 
 def _create_transparent_listener() -> socket.socket:

@@ -28,7 +28,7 @@ class Cordon(PatchFault[P]):
         name = self._host.kubernetes_node
         resource = server.get(f"/api/v1/nodes/{name}")
         if resource["spec"].get("unschedulable"):
-            raise Refused(f"the node {name} is cordoned already", hint=f"kubectl uncordon {name}")
+            raise Refused(f"the node {name} is already cordoned", hint=f"kubectl uncordon {name}")
         pointer = "/spec/unschedulable"
         change = ResourceChange(
             f"/api/v1/nodes/{name}", name, resource["metadata"]["uid"], {pointer: None}, {pointer: True}

@@ -41,7 +41,7 @@ _DRAIN_TIMEOUT_SECONDS: Final = 1.0
 _EAGER_CLOSE_SECONDS: Final = 0.25
 """The final part of that wait, in which a connection is closed at any moment after a response.
 
-Before it, a longer silence is required, so that a short pause in a stream does not count as idleness.
+Earlier in the wait, a longer silence is required, so that a short pause in a stream does not count as idleness.
 """
 _POLL_SECONDS: Final = 0.02
 
@@ -60,7 +60,7 @@ class OutboundCalls:
     closing_task: asyncio.Task[None] | None = None
     """The task that closes the connections which predate the redirect."""
     counters: dict[str, int] = field(default_factory=dict)
-    """The numbers of those connections that were closed, and that escaped the fault."""
+    """How many connections that predate the redirect were closed (`closed_before`) or stayed open (`escaped`)."""
 
 
 def certificate_volume(pod: Pod) -> Path:
@@ -83,7 +83,7 @@ async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket
     try:
         return await run_blocking(network_netns.call_in, netns, partial(_outbound_connections, port))
     except (CommandError, NamespaceGoneError) as error:
-        raise InjectionFailed(f"it is unknown which connections of {netns.pod} would escape: {error}") from None
+        raise InjectionFailed(f"cannot list the existing connections of {netns.pod}: {error}") from None
 
 
 def _outbound_connections(port: int) -> list[TcpSocket]:

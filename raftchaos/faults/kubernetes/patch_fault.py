@@ -99,7 +99,7 @@ class PatchFault(CatalogueFault[P], Generic[P]):
             await run_blocking(remote_journal.store_undo_step, step, self._node_name)
             await run_blocking(Kubernetes(in_cluster_url()).request, "PATCH", change.path, patch, JSON_PATCH)
         except ApiServerFailed as error:
-            raise InjectionFailed(f"{target} cannot be changed: {error}") from None
+            raise InjectionFailed(f"{target} cannot be patched: {error}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Execute the undo step in the same way as the reaper."""

@@ -38,7 +38,7 @@ class PodKill(CatalogueFault[PodKillParameters]):
         super().__init__(FAULT, PodKillParameters, host)
         self._resolved: TargetCache[_ResolvedPod] = TargetCache()
         self._kills: dict[tuple[str, str], tuple[int, int]] = {}
-        """The number of repetitions, and of pods that the last one deleted, by key and target."""
+        """By key and target: the number of repetitions so far, and the number of pods that the last one deleted."""
 
     def unsupported_reason(self) -> str | None:
         """Require a peer on a Kubernetes node, since only its service account may delete pods."""
@@ -92,7 +92,7 @@ class PodKill(CatalogueFault[PodKillParameters]):
 
 
 def _delete_pod(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) -> int:
-    """Delete the pod, or a random sibling if it is gone, and return 1 or 0. Raises `ApiServerFailed`."""
+    """Delete the pod, or a random sibling if it is gone, and return the number deleted. Raises `ApiServerFailed`."""
     server = Kubernetes(in_cluster_url())
     pods_path = f"/api/v1/namespaces/{pod.namespace}/pods"
     namespace_consent = consent_annotation(server.get(f"/api/v1/namespaces/{pod.namespace}"))

@@ -64,15 +64,15 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         server.request("DELETE", f"{_config_maps_path()}/{step['note']}")
     except ApiServerFailed as error:
         if error.status != HTTP_NOT_FOUND:
-            raise RevertFailed(f"the note {step['note']} cannot be removed: {error}") from None
+            raise RevertFailed(f"the ConfigMap {step['note']} cannot be deleted: {error}") from None
     return counters
 
 
 def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str]:
     """Revert the changes that the peers of lost nodes have made.
 
-    Returns the error for each of their records, or "" if it was reverted. Raises `ApiServerFailed` if the records
-    cannot be listed.
+    Returns the error for each record of a lost node, or "" if the record was reverted. Raises `ApiServerFailed` if the
+    records cannot be listed.
     """
     error_by_record = {}
     for config_map in server.get(f"{_config_maps_path()}?labelSelector={_NODE_LABEL}")["items"]:
@@ -106,7 +106,7 @@ def parse_undo_step(config_map: Any) -> dict[str, Any]:
             return {"path": path, "name": step["name"], "patch": patch}
     except (KeyError, TypeError, AttributeError, ValueError):
         pass
-    raise ValueError("it does not say how to revert a fault: delete this ConfigMap if you know what it is")
+    raise ValueError("the ConfigMap does not hold a valid undo step; inspect it, and delete it if it is not needed")
 
 
 def _config_maps_path() -> str:

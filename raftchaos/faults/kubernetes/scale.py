@@ -30,13 +30,13 @@ class ScaleFault(PatchFault[ScaleParameters]):
                 replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
                 kind, name = controller_of(replica_set) if controller_of(replica_set)[0] else (kind, name)
             if kind not in _RESOURCE_BY_KIND:
-                raise Refused(f"the pod {pod} was made by {kind or 'hand'}, which cannot be scaled")
+                raise Refused(f"the pod {pod} has no controller that can be scaled (its controller: {kind or 'none'})")
             path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_RESOURCE_BY_KIND[kind]}/{name}/scale"
             scale = server.get(path)
             replicas = scale["spec"].get("replicas", 0)
             if replicas == parameters.replicas:
                 raise Refused(
-                    f"the {kind} {pod.namespace}/{name} has {replicas} replicas already", hint="choose another count"
+                    f"the {kind} {pod.namespace}/{name} already has {replicas} replicas", hint="choose another count"
                 )
             # Kubernetes omits the field when the count is zero.
             before = {"/spec/replicas": replicas or None}

@@ -26,8 +26,8 @@ class DnsFailure(NftFault[DnsFailureParameters]):
     def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
         """Match incoming responses to cause a timeout, or outgoing queries to refuse them.
 
-        A timeout drops responses because the sender would notice a dropped query, and would give up sooner than it does
-        when a response is lost in the network.
+        For a timeout, responses are dropped rather than queries. The sender would notice that its query was dropped
+        locally, and would give up without waiting.
         """
         is_timeout = parameters.mode == "timeout"
         return PacketMatch(interface, ports=DNS_PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)

@@ -72,7 +72,7 @@ def _to_networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:
 def _resolution_error(name: str, error: Exception) -> NotFound:
     return NotFound(
         f"the host name {name} cannot be looked up: {str(error) or 'no response in time'}",
-        hint="write its address, or make sure that this node can resolve it",
+        hint="use an IP address instead, or make sure that this node can resolve the name",
     )
 
 

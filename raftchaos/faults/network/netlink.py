@@ -77,7 +77,7 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
                 for kind, _, sequence, body in parse_messages(sock.recv(_MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)):
                     error_number = -struct.unpack_from("=i", body)[0] if kind == _NLMSG_ERROR else 0
                     if error_number == errno.ERESTART:
-                        raise GenerationChangedError("nftables has changed")
+                        raise GenerationChangedError("the nftables ruleset has changed")
                     if error_number and (sequence == 0 or error_number == errno.EPERM):
                         raise kernel_error(error_number)
                     if error_number:
@@ -105,7 +105,7 @@ def get(kind: int, body: bytes = b"") -> list[bytes]:
 
 
 def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
-    """Send a request, and return whether the replies are consistent, and their attributes."""
+    """Send a request, and return whether the replies are consistent and the attributes of each reply."""
     is_consistent = True
     replies = list[bytes]()
     with _open_socket() as sock:
@@ -143,7 +143,7 @@ def kernel_error(error_number: int) -> CommandError:
     """Return the exception for one of the kernel's error numbers."""
     description = os.strerror(error_number)
     capability_hint = " (CAP_NET_ADMIN)" if error_number == errno.EPERM else ""
-    return CommandError(f"the kernel's nftables said: {description}{capability_hint}", output=description)
+    return CommandError(f"the nftables request failed: {description}{capability_hint}", output=description)
 
 
 # ---- Encoding and decoding

@@ -74,7 +74,7 @@ def named_namespace(name: str) -> NetNamespace:
     path = f"{NAMED_NAMESPACES_DIR}/{name}"
     status = _stat_namespace(path)
     if status.st_dev != os.stat(_OWN_NAMESPACE_PATH).st_dev:
-        raise NamespaceGoneError(f"{path} is an empty file and not a network namespace, as this process sees it")
+        raise NamespaceGoneError(f"{path} appears to this process as an empty file, not as a network namespace")
     return NetNamespace(status.st_ino, path)
 
 
@@ -98,7 +98,7 @@ def run(namespace: NetNamespace, command: Sequence[str], text: str = "", fds: Se
 def call_in(namespace: NetNamespace, function: Callable[[], T]) -> T:
     """Call a function in a namespace and return its result.
 
-    For any namespace but the process's own, the call runs in a new thread that enters the namespace. Subprocesses of
+    Unless the namespace is the process's own, the call runs in a new thread that enters the namespace. Subprocesses of
     the function run there too. Raises `NamespaceGoneError`, `CommandError`, or the function's own exception.
     """
     return function() if namespace.is_own else _call_in_new_thread(partial(enter, namespace), function)
@@ -131,7 +131,7 @@ def _call_in_new_thread(switch_namespace: Callable[[], None], function: Callable
 def _unshare_network() -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(_CLONE_NEWNET) != 0:
-        raise CommandError(f"no network namespace can be made: {os.strerror(ctypes.get_errno())} (CAP_SYS_ADMIN)")
+        raise CommandError(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())} (CAP_SYS_ADMIN)")
 
 
 def enter(namespace: NetNamespace) -> None:
@@ -157,7 +157,7 @@ def _run_command(argv: list[str], text: str, fds: Sequence[int]) -> str:
     try:
         completed = spawn.run(argv, timeout=COMMAND_TIMEOUT_SECONDS, text=text, fds=fds)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CommandError(f"{Path(argv[0]).name} does not run: {error}") from None
+        raise CommandError(f"{Path(argv[0]).name} failed to run: {error}") from None
     if completed.returncode != 0:
         output = completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
         raise CommandError(f"{Path(argv[0]).name}: {output.splitlines()[0]}", output=output)
@@ -171,9 +171,7 @@ def open_namespace(namespace: NetNamespace) -> int:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except PermissionError:
             if path == namespace.path:
-                raise CommandError(
-                    f"this process may not open {path}: it lacks the capability CAP_SYS_PTRACE"
-                ) from None
+                raise CommandError(f"cannot open {path}: raftchaos lacks the capability CAP_SYS_PTRACE") from None
             continue
         except OSError:
             continue

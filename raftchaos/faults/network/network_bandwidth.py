@@ -37,7 +37,7 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
         )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Revert the limit. Packets count as touched only if the limit delayed or dropped at least one."""
+        """Revert the limit. The counter `touched` is zero unless the limit delayed or dropped a packet."""
         injection = self._injections.get((key, target))
         if injection is not None and injection.uses_qdisc and injection.may_be_active:
             injection.effect["held_up"] = injection.effect.get("held_up", 0) + await run_blocking(

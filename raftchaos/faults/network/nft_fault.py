@@ -110,7 +110,8 @@ class NftFault(CatalogueFault[P], Generic[P]):
     ) -> dict[str, TargetLocation]:
         """Return the location of each target in a namespace, by target name.
 
-        `networks` holds the addresses of the remote hosts. Raises `NotFound` or `Refused`.
+        `disarmed` says whether the experiment has turned off the `selfHarm` safety check. `networks` holds the
+        addresses of the remote hosts. Raises `NotFound` or `Refused`.
         """
         interface = parameters.interface or ""
         if interface:
@@ -156,7 +157,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         """Register the injection and return the steps that delete its rules."""
         location = self._resolved.get(target)
         if location is None:
-            raise NotFound(f"the target {target} was not resolved before")
+            raise NotFound(f"the target {target} has not been resolved")
         injection = self._injections[key, target] = NetworkInjection(
             location, ruleset.injection_name(self.type, key, target), []
         )
@@ -277,14 +278,14 @@ class NftFault(CatalogueFault[P], Generic[P]):
                 for name, injection in injections.items():
                     injection.expires_at = lease_end
                     if name in expired and injection.is_installed:
-                        injection.lost_reason = "its rules in nftables have lapsed, or were deleted"
+                        injection.lost_reason = "its nftables rules have expired or were deleted"
             except NamespaceGoneError as error:
                 for injection in injections.values():
                     injection.lost_reason = str(error)
             except CommandError as error:
                 failure = str(error)
         if failure:
-            raise InjectionFailed(f"the lease of the rules cannot be extended: {failure}")
+            raise InjectionFailed(f"cannot extend the lease of the nftables rules: {failure}")
 
     async def ended_early(self) -> EndedInjections:
         """Return the injections that could not be renewed because their rules are gone."""
@@ -316,7 +317,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
                 os.close(injection.namespace_fd)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return this peer's active rules in its own namespace, in named ones, and in those that it uses."""
+        """Return this peer's active rules in its own namespace, in named namespaces and in those of its injections."""
         by_name = {injection.name: key_and_target for key_and_target, injection in self._injections.items()}
         namespaces = [injection.location.namespace for injection in self._injections.values()]
         live_keys = await run_blocking(live_rules.find_live_injections, self._table, self.type, namespaces)

@@ -8,8 +8,8 @@ by the common prefix of its objects' names (see `raftchaos.faults.network.rule_n
 The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
 error. The reaper imports this module, so it may use only the standard library.
 
-New rules are still encoded by `nft`. So that it has no existing rules to read, it runs in an empty network
-namespace, from which the encoded rules are exported and sent to the real one.
+New rules are still encoded by `nft`. The tool runs in an empty network namespace, where it has no existing rules to
+read. The encoded rules are then exported from there and sent to the target namespace.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ _GET_GENERATION = 16
 _NEW_OBJECT = 18
 _GET_OBJECT = 19
 _DELETE_OBJECT = 20
-_CREATE = 0x400
-_APPEND = 0x800
+_NLM_F_CREATE = 0x400
+_NLM_F_APPEND = 0x800
 _PROTOCOLS: Final = (2, 10)
 """NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
 _COUNTER_TYPE_ATTRIBUTE: Final = encode_attribute(3, struct.pack(">I", 1))
@@ -181,7 +181,7 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
         batch = {name: _live_set_attributes(table, name) for name in names[start : start + _MAX_BATCH_SIZE]}
         while batch:
             groups = [
-                [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _CREATE, live_set + new_elements)]
+                [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _NLM_F_CREATE, live_set + new_elements)]
                 for live_set in batch.values()
             ]
             errors = _describe_errors(list(batch), netlink.transact(groups))
@@ -207,16 +207,17 @@ def export_ruleset() -> list[NetlinkMessage]:
             if create_type == _NEW_SET:
                 set_id = encode_attribute(_NFTA_SET_ID, struct.pack(">I", number))
                 elements += netlink.dump(_GET_ELEMENT, filter_attributes(body, (1, 2)))
-            messages.append((create_type, _CREATE, filter_attributes(body, attribute_types) + set_id))
+            messages.append((create_type, _NLM_F_CREATE, filter_attributes(body, attribute_types) + set_id))
             if create_type == _NEW_SET:
                 messages.append((_DELETE_ELEMENT, 0, filter_attributes(body, (1, 2))))
             if create_type == _NEW_CHAIN:
                 messages.append(
                     (_DELETE_RULE, 0, filter_attributes(body, (1,)) + encode_attribute(2, parse_attributes(body)[3]))
                 )
-    messages += [(_NEW_ELEMENT, _CREATE, body) for body in elements if parse_attributes(body).get(3)]
+    messages += [(_NEW_ELEMENT, _NLM_F_CREATE, body) for body in elements if parse_attributes(body).get(3)]
     return messages + [
-        (_NEW_RULE, _CREATE | _APPEND, filter_attributes(body, (1, 2, 4, 7))) for body in netlink.dump(_GET_RULE)
+        (_NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, filter_attributes(body, (1, 2, 4, 7)))
+        for body in netlink.dump(_GET_RULE)
     ]
 
 

@@ -139,10 +139,10 @@ def parse_comment(comment: str) -> tuple[str, str]:
 def drop_action(percent: float) -> PacketAction:
     """Return the action that silently drops a percentage of the packets."""
     condition = _probability_condition(percent)
-    count_passed = () if percent >= 100 else (f"counter name {PASSED}",)
+    count_passed_statements = () if percent >= 100 else (f"counter name {PASSED}",)
     return PacketAction(
-        (f"{condition}counter name {INCOMING} drop", *count_passed),
-        (f"{condition}counter name {OUTGOING} drop", *count_passed),
+        (f"{condition}counter name {INCOMING} drop", *count_passed_statements),
+        (f"{condition}counter name {OUTGOING} drop", *count_passed_statements),
         True,
     )
 

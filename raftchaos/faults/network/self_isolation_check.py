@@ -18,7 +18,7 @@ from raftchaos.model.spec.safety import DISARM_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
-HINT: Final = f"name other hosts or ports, or {DISARM_HINT}"
+HINT: Final = f"choose other hosts or ports, or {DISARM_HINT}"
 _MAX_EPHEMERAL_FRACTION: Final = 0.1
 """The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
 
@@ -61,7 +61,7 @@ def check_packet_match(
     for address, port in cluster:
         if _matches_peer_traffic(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(
-                f"the fault would cut this peer off from its own cluster: it affects its traffic with {address} "
+                f"the fault would cut this peer off from its own cluster: it affects the peer's traffic with {address} "
                 f"(port {port})",
                 hint=HINT,
             )
@@ -71,7 +71,8 @@ def check_peer_names(unresolvable: Iterable[str]) -> None:
     """Raise `Refused` if there are names of peers that the fault would make unresolvable."""
     if names := sorted(unresolvable):
         raise Refused(
-            f"the fault would cut this peer off from its own cluster: it finds {', '.join(names)} by name", hint=HINT
+            f"the fault would cut this peer off from its own cluster: the peer needs DNS to resolve {', '.join(names)}",
+            hint=HINT,
         )
 
 
@@ -99,7 +100,7 @@ def _matches_peer_traffic(
 
 
 def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
-    """Return whether packets to a remote address can match. Its interface is known only for loopback."""
+    """Return whether packets to an address can match, assuming that any interface but `lo` may lead to a remote one."""
     if packet_match.hosts is not None and not any(
         network.version == address.version and address in network for network in packet_match.hosts
     ):

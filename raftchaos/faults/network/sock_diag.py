@@ -111,4 +111,4 @@ def _request(message_type: int, flags: int, family: int, socket_id: bytes) -> tu
                         return -struct.unpack_from("=i", reply)[0], replies
                     replies.append(reply)
     except OSError as error:
-        raise CommandError(f"the kernel does not list the open connections: {error}") from None
+        raise CommandError(f"the sock_diag request failed: {error}") from None

@@ -41,16 +41,16 @@ def resolve_namespace(selection: Namespace | None) -> NetNamespace:
             netns.named_namespace(selection.name) if selection.name is not None else netns.namespace_of_process(pid)
         )
     except NamespaceGoneError as error:
-        raise NotFound(str(error), hint="`ip netns list` shows those with names; or give a pid") from None
+        raise NotFound(str(error), hint="run `ip netns list` to see the named namespaces, or give a pid") from None
     except PermissionError:
         raise Refused(
-            f"this peer may not inspect the network namespace of process {pid}: it lacks the capability CAP_SYS_PTRACE",
+            f"cannot inspect the network namespace of process {pid}: this peer lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root",
         ) from None
     if net_namespace.is_own and selection.container is not None:
         raise Refused(
             f"{selection.container} is in the same network as this peer",
-            hint="leave `namespace` out if you mean the whole node",
+            hint="omit `namespace` to target the whole node",
         )
     unsupported_reason = None if net_namespace.is_own else capabilities.unsupported_reason(["sysAdmin"])
     if unsupported_reason:
@@ -75,7 +75,7 @@ def _resolve_pod_namespace(pod: Pod) -> NetNamespace:
     if uses_host_network:
         raise Refused(
             f"the pod {pod} uses the network of its node (hostNetwork): the fault would affect the whole node",
-            hint="choose other pods, or a fault of processes",
+            hint="choose other pods, or use a process fault",
         )
     return replace(namespace, pod=str(pod))
 
@@ -99,7 +99,7 @@ def check_interface(namespace: NetNamespace, name: str) -> None:
     if name not in available:
         raise NotFound(
             f"there is no network interface {name}; there are: {', '.join(available)}",
-            hint="name another, or leave it out for whatever interface the packets take",
+            hint="choose another interface, or omit it to match packets on any interface",
         )
 
 
@@ -131,8 +131,8 @@ def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list
     if not devices:
         available = ", ".join(list_interfaces(namespace))
         raise UsageError(
-            "no interface is named, and no route says which one is meant",
-            hint=f"name an interface; there are: {available}",
+            "no interface was given, and no route says which one to use",
+            hint=f"specify an interface; available: {available}",
         )
     return devices
 

@@ -1,7 +1,7 @@
 """Manage the peer's queueing discipline (qdisc), which limits and delays packets, with `tc`.
 
-The root is an htb qdisc that passes packets unchanged by default. While they are active, the nftables rules select a
-class by setting a packet's priority. With H as the peer's handle, the hierarchy is:
+The root is an htb qdisc that passes packets unchanged by default. The nftables rules of an active fault select a class
+by setting a packet's priority. With H as the peer's handle, the hierarchy is:
 
     H:            root
       H:1         the link: the rate limit, or unlimited if only a delay is active
@@ -93,8 +93,8 @@ def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[st
         elif parent.startswith(handle):
             classes.add(parent.removeprefix(handle))  # Each leaf class has its own qdisc.
         elif qdisc["handle"] not in _KERNEL_HANDLES:
-            position = "root" if qdisc.get("root") else f"parent {parent}"
-            raise ForeignQdiscError(f"{qdisc['kind']} {qdisc['handle']} {position}")
+            attachment = "root" if qdisc.get("root") else f"parent {parent}"
+            raise ForeignQdiscError(f"{qdisc['kind']} {qdisc['handle']} {attachment}")
     return classes if is_installed else None
 
 
@@ -227,4 +227,4 @@ def _mtu(interface: str) -> int:
         try:
             return int(struct.unpack("16si12x", fcntl.ioctl(sock, _SIOCGIFMTU, request))[1])
         except OSError as error:
-            raise CommandError(f"the interface {interface} reports no MTU: {error.strerror}") from None
+            raise CommandError(f"the interface {interface} did not report its MTU: {error.strerror}") from None

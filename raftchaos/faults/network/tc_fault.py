@@ -97,7 +97,7 @@ class TcFault(NftFault[P], Generic[P]):
                 await run_blocking(tc.interface_name, injection.location.namespace, injection.location.interface_index)
                 != interface
             ):
-                raise NotFound(f"the interface {interface} no longer exists, or has another name")
+                raise NotFound(f"the interface {interface} no longer exists or was renamed")
             await run_blocking(self.install_classes, injection.location.namespace, interface, parameters)
             injection.uses_qdisc = True
         except NamespaceGoneError as error:
@@ -144,5 +144,5 @@ class TcFault(NftFault[P], Generic[P]):
 def _foreign_qdisc_refusal(interface: str, error: ForeignQdiscError) -> Refused:
     return Refused(
         f"the interface {interface} already has a custom queueing discipline ({error}), which is never replaced",
-        hint="use another interface, the fault of the proxy, or direction: incoming where the fault has it",
+        hint="use another interface, the equivalent proxy fault, or `direction: incoming` if the fault supports it",
     )

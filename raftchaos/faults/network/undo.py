@@ -94,7 +94,7 @@ def expire_rules(step: dict[str, Any]) -> None:
 
 
 def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
-    """Remove the step's `part` of the qdisc with the step's `handle`, and the qdisc with its last part.
+    """Remove one `part` (limit or delay) of the qdisc `handle`, and the whole qdisc if no other part remains.
 
     The interface is found by its `index`, because it may have been renamed. A missing interface or qdisc counts as
     reverted, and a foreign qdisc is left alone.

@@ -45,8 +45,9 @@ class CustomFault(CatalogueFault[CustomParameters]):
         available = executables.list_plugins(directory.parent)
         if name not in available:
             raise NotFound(
-                f"the node {node.name} has no plug-in {name}; it has: {', '.join(available) or 'none'}",
-                hint="the operator of the peer puts its executables inject and revert there",
+                f"the node {node.name} has no plug-in {name}; available: {', '.join(available) or 'none'}",
+                hint="ask the peer's operator to add the plug-in's `inject` and `revert` executables to the "
+                "plug-in folder",
             )
         for executable in executables.EXECUTABLE_NAMES:
             problem = validate_executable(directory / executable)
@@ -62,7 +63,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
         return [{**step, "parameters": {}}]
 
     async def inject(self, key: str, target: str, parameters: CustomParameters, seed: int, lease_end: float) -> None:
-        """Run the `inject` executable to completion. Processes that it leaves are marked, and end with the fault."""
+        """Run the `inject` executable to completion. Any processes that it leaves running are killed on revert."""
         step = {**self.undo_steps(key, target)[0], "parameters": undo_parameters(parameters)}
         self._undo_steps[key, target] = step
         self._counters[key, target] = {"touched": 0}

@@ -3,7 +3,7 @@
 Both receive the environment variables RAFTCHAOS_KEY (identifies the injection), RAFTCHAOS_TARGET and
 RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (seconds of CLOCK_BOOTTIME).
 Exit code 0 means success. The last line that `revert` prints may be a JSON object of effect counters, including
-`touched`.
+`touched`, which is zero if the fault had no effect.
 
 The reaper imports this module, so it must not use third-party libraries.
 """
@@ -68,7 +68,7 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
     path = Path(str(step["folder"])) / "revert"
     survivors = process_tree.kill_stressor(str(step["token"]), _LEFTOVER_KILL_TIMEOUT_SECONDS)
     if survivors:
-        raise RevertFailed(f"processes of the plug-in {step['target']} do not end: {', '.join(map(str, survivors))}")
+        raise RevertFailed(f"processes of the plug-in {step['target']} did not exit: {', '.join(map(str, survivors))}")
     problem = validate_executable(path)
     if problem:
         raise RevertFailed(f"the plug-in cannot revert its fault: {problem}")
@@ -111,7 +111,7 @@ def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
             os.killpg(process.pid, signal.SIGKILL)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(_KILL_WAIT_SECONDS)
-            raise RevertFailed(f"{path} did not end within {REVERT_TIMEOUT_SECONDS:g} s") from None
+            raise RevertFailed(f"{path} did not finish within {REVERT_TIMEOUT_SECONDS:g} s") from None
         size = os.fstat(output.fileno()).st_size
         return code, os.pread(output.fileno(), _MAX_OUTPUT_BYTES, max(size - _MAX_OUTPUT_BYTES, 0)).decode(
             errors="replace"

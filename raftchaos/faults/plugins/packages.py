@@ -34,7 +34,7 @@ def load() -> dict[str, str]:
         except Exception as error:  # noqa: BLE001 - a broken plug-in must not stop the others
             errors[entry_point.name] = f"{type(error).__name__}: {error}"
             log.warning(
-                "the plug-in %s of %s is not used: %s", entry_point.name, entry_point.value, errors[entry_point.name]
+                "ignoring the plug-in %s from %s: %s", entry_point.name, entry_point.value, errors[entry_point.name]
             )
         else:
             FAULTS[fault_type.type] = fault_type
@@ -48,7 +48,7 @@ def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
     for entry_point in entry_points(group=ENTRY_POINT_GROUP, name=fault):
         handler: Callable[[dict[str, Any]], dict[str, int]] = importlib.import_module(entry_point.value).undo
         return handler
-    raise RevertFailed(f"no installed package has the fault {fault}, which must be reverted")
+    raise RevertFailed(f"cannot revert the fault {fault}: no installed package provides it")
 
 
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
@@ -59,15 +59,17 @@ def _load_fault_type(entry_point: EntryPoint) -> FaultType:
     module = importlib.import_module(entry_point.value)
     fault_type = module.FAULT
     if not isinstance(fault_type, FaultType) or fault_type.type != entry_point.name:
-        raise TypeError(f"found {fault_type!r} as its FAULT, expected a FaultType of the type {entry_point.name}")
+        raise TypeError(f"FAULT must be a FaultType named {entry_point.name}, but is {fault_type!r}")
     fault_type.parameters.field_names()  # This raises TypeError if a parameter has no description.
     if fault_type.type in FAULTS and PLUGIN_MODULES.get(fault_type.type) != entry_point.value:
         raise ValueError(f"the type {fault_type.type} is taken by {PLUGIN_MODULES.get(fault_type.type, 'raftchaos')}")
     unknown_needs = sorted(set(fault_type.needs) - set(REQUIREMENTS))
     if unknown_needs:
-        raise ValueError(f"found the needs {', '.join(unknown_needs)}, expected some of {', '.join(REQUIREMENTS)}")
+        raise ValueError(
+            f"unknown requirements in `needs`: {', '.join(unknown_needs)}; available: {', '.join(REQUIREMENTS)}"
+        )
     expected = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
     missing = [name for name in expected if not hasattr(module, name)]
     if missing:
-        raise TypeError(f"its module lacks {' and '.join(missing)}")
+        raise TypeError(f"the plug-in's module does not define {' and '.join(missing)}")
     return fault_type

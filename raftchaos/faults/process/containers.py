@@ -31,13 +31,19 @@ def container_pids(name: str, candidates: Iterable[ProcessStatus]) -> frozenset[
     pids: set[int] = set()
     if _ID_PREFIX_PATTERN.fullmatch(name):
         pids = {
-            pid for pid, paths in cgroups_by_pid.items() if any(id_.startswith(name) for id_ in container_ids(paths))
+            pid
+            for pid, paths in cgroups_by_pid.items()
+            if any(container_id.startswith(name) for container_id in container_ids(paths))
         }
     if not pids:
-        id_ = _running_containers().get(name)
-        pids = {pid for pid, paths in cgroups_by_pid.items() if id_ is not None and belongs_to_container(paths, id_)}
+        container_id = _running_containers().get(name)
+        pids = {
+            pid
+            for pid, paths in cgroups_by_pid.items()
+            if container_id is not None and belongs_to_container(paths, container_id)
+        }
     if not pids:
-        raise NotFound(f"found no process of a container {name} on this node")
+        raise NotFound(f"the container {name} has no process on this node")
     return frozenset(pids)
 
 
@@ -81,10 +87,10 @@ def _running_containers() -> dict[str, str]:
             except (OSError, ValueError) as error:
                 errors.append(f"{socket_path}: {error}")
     if engine_count == len(errors):
-        reason = "; ".join(errors) or "it has no Docker or Podman"
+        reason = "; ".join(errors) or "neither Docker nor Podman was found"
         raise Refused(
             f"the containers of this node cannot be listed: {reason}",
-            hint="start the peer as root, or name at least 12 characters of the container's id",
+            hint="start the peer as root, or give at least 12 characters of the container's id",
         )
     return ids_by_name
 
@@ -96,7 +102,7 @@ def list_engine_containers(socket_path: str) -> dict[str, str]:
         endpoint, "GET", "/containers/json", timeout=_ENGINE_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES
     )
     if response.status != 200:
-        raise ValueError(f"it returned {response.status} with {len(response.body)} bytes")
+        raise ValueError(f"the container engine returned {response.status} with {len(response.body)} bytes")
     return parse_container_list(json.loads(response.body))
 
 
@@ -105,4 +111,4 @@ def parse_container_list(entries: Sequence[Any]) -> dict[str, str]:
     try:
         return {str(name).lstrip("/"): str(entry["Id"]) for entry in entries for name in entry["Names"]}
     except (KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"its response is not a list of containers: {error!r}") from None
+        raise ValueError(f"the response is not a list of containers: {error!r}") from None

@@ -49,7 +49,7 @@ def pod_pids(pod: Pod) -> frozenset[int]:
     pids = frozenset(pid for pid in pids_in_pod if _container_of_process(pid, pod.uid) == pod.container)
     if not pids:
         reason = f"no process runs in its container {pod.container}" if pids_in_pod else "it is no longer on this node"
-        raise NotFound(f"the pod {pod}: {reason}", hint=InspectWith("kubectl get pods", "what has become of it"))
+        raise NotFound(f"the pod {pod}: {reason}", hint=InspectWith("kubectl get pods", "its current status"))
     return pids
 
 
@@ -61,8 +61,8 @@ def runs_on_this_node(pod: Pod) -> bool:
 def volume_host_path(pod: Pod, path: str) -> str:
     """Return the node's directory behind the volume that a pod has mounted at `path`.
 
-    The directory outlives the pod's processes. Only the root of a volume is accepted, because below it the container
-    could place a symbolic link to somewhere else. Raises `NotFound` if there is no such volume.
+    The directory outlives the pod's processes. Only the root of a volume is accepted, because the container could
+    replace any subdirectory with a symbolic link. Raises `NotFound` if there is no such volume.
     """
     pod_mounts = _mount_table(oldest_pid(pod_pids(pod)))
     host_mounts = _mount_table(os.getpid())
@@ -74,7 +74,7 @@ def volume_host_path(pod: Pod, path: str) -> str:
                     return host_path
     raise NotFound(
         f"the pod {pod} has no volume at {path} that this peer can see",
-        hint="name the path at which the container mounts an emptyDir or a claim",
+        hint="use the path at which the container mounts an emptyDir or a PersistentVolumeClaim",
     )
 
 

@@ -83,11 +83,11 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
     async def inject(
         self, key: str, target: str, parameters: ProcessKillParameters, seed: int, lease_end: float
     ) -> None:
-        """Send the signal. A process that has exited or ignores the signal does not count as touched."""
+        """Send the signal. A process that has exited or ignores the signal is not counted as affected."""
         signal_number = signal.Signals[parameters.signal]
         victims = await asyncio.to_thread(self._choose_victims, key, target, parameters, seed)
         if target.startswith(f"{SELECTION_TARGET}:"):
-            # The selection may match other processes than when it was authorized.
+            # The selection may now match different processes than when it was authorized.
             for proc in victims:
                 await check_discovered_target(f"{PID_TARGET}:{proc.pid}", parameters)
         deliveries = await asyncio.gather(*(_signal_process(proc, signal_number) for proc in victims))
@@ -151,7 +151,7 @@ async def _signal_process(victim: ProcessStatus, signal_number: int) -> bool | N
             return await signals.send_and_confirm(handle, signal_number)
         except PermissionError:
             raise InjectionFailed(
-                f"process {victim} may not be signalled: the peer lacks the capability CAP_KILL",
+                f"process {victim} cannot be signaled: the peer lacks the capability CAP_KILL",
                 hint="start the peer as root, or with AmbientCapabilities=CAP_KILL in its systemd unit",
             ) from None
 

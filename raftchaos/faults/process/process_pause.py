@@ -49,7 +49,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
             proc for proc in selected if proc.is_stopped and (proc.pid, proc.start_ticks) not in paused_by_us
         ]
         if already_stopped:
-            raise Refused(f"process {already_stopped[0]} is paused already", hint="continue it first: kill -CONT")
+            raise Refused(f"process {already_stopped[0]} is paused already", hint="resume it first with `kill -CONT`")
         return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def dry_run(self, parameters: ProcessPauseParameters, target: str) -> str:
@@ -57,7 +57,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         return f"stops {selector.describe_process_target(target)}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that resumes the process that has this PID now, and never a later one."""
+        """Return the step that resumes the process. It includes the start time, in case the PID is reused."""
         pid = int(target.partition(":")[2])
         proc = read_process(pid)
         pause = self._pauses[key, target] = _Pause(pid, 0 if proc is None else proc.start_ticks)
@@ -66,7 +66,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
     async def inject(
         self, key: str, target: str, parameters: ProcessPauseParameters, seed: int, lease_end: float
     ) -> None:
-        """Send SIGSTOP and wait until the process has stopped. A missing process does not count as touched."""
+        """Send SIGSTOP and wait until the process has stopped. A missing process is not counted as affected."""
         pause = self._pauses[key, target]
         pause.effect = {"touched": 0}
         with ProcessHandle(pause.pid, pause.start_ticks) as handle:
@@ -75,12 +75,12 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
                     return
             except PermissionError:
                 raise InjectionFailed(
-                    f"process {pause.pid} may not be stopped: the peer lacks the capability CAP_KILL"
+                    f"process {pause.pid} cannot be paused: the peer lacks the capability CAP_KILL"
                 ) from None
             deadline = time.monotonic() + _STOP_TIMEOUT_SECONDS
             while (proc := handle.read_info()) is not None and not proc.is_stopped:
                 if time.monotonic() > deadline:
-                    raise InjectionFailed(f"process {proc} still runs {_STOP_TIMEOUT_SECONDS} s after SIGSTOP")
+                    raise InjectionFailed(f"process {proc} is still running {_STOP_TIMEOUT_SECONDS} s after SIGSTOP")
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         if proc is not None:
             pause.stopped_at = time.monotonic()

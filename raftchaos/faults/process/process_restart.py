@@ -29,7 +29,7 @@ from raftchaos.subprocesses.plugin_files import plugin_executable
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 
 _RESTART_WAIT_SECONDS: Final = 1.2
-"""How long to wait for a restart to become visible. A slower one counts if it has begun by then."""
+"""How long to wait for a restart to become visible. A slower restart counts only if it has begun by then."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 
 
@@ -58,7 +58,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         systemd_problem = capabilities.unsupported_reason(["systemd"])
         if systemd_problem is None or self._host.plugins is not None:
             return None
-        return f"{systemd_problem}; and the peer has no folder of plug-ins with commands"
+        return f"{systemd_problem}, and the peer has no plug-in folder for restart commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the unit or command as the target. It must exist and must not contain the peer itself."""
@@ -66,8 +66,8 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         if parameters.unit is not None:
             if not running:  # systemd would start the unit, even one that powers off the machine.
                 raise Refused(
-                    f"the unit {parameters.unit} does not run: found no process of it, so nothing can be restarted",
-                    hint=InspectWith("systemctl list-units --type=service --state=running", "those that can"),
+                    f"the unit {parameters.unit} is not running, so it cannot be restarted",
+                    hint=InspectWith("systemctl list-units --type=service --state=running", "the running units"),
                 )
             return (selector.make_target_name("unit", parameters.unit),)
         return (selector.make_target_name("command", self._program(parameters).name),)
@@ -117,7 +117,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
                 start_new_session=True,
             )
         except OSError as error:
-            raise InjectionFailed(f"{command[0]} does not run: {error}") from None
+            raise InjectionFailed(f"cannot run {command[0]}: {error}") from None
 
     async def _wait_until(self, restart: _Restart, is_done: Callable[[int | None], bool]) -> int | None:
         """Wait until `is_done` returns true or the command fails, for at most `_RESTART_WAIT_SECONDS`.

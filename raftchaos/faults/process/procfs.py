@@ -127,7 +127,7 @@ _shared_process_tree = SharedScan(_scan_process_tree)
 def find_offspring(pid: int, start: int, session: int) -> list[ProcessStatus]:
     """Return the descendants of a process, even if it has exited.
 
-    Orphans are found by including every process of the same session that started no earlier.
+    Orphans are found by including every process of the same session that did not start before it.
     """
     by_pid, children = _shared_process_tree()
     roots = [proc.pid for proc in by_pid.values() if proc.session == session > 0 and proc.start_ticks >= start]
@@ -224,13 +224,15 @@ def pids_listening_on_ports(
     Raises:
         Refused: No listener was found, but some processes could not be inspected.
     """
-    reference = namespace_pid or os.getpid()
-    sockets = {f"socket:[{inode}]" for first, last in ports for inode in _read_listening_inodes(first, last, reference)}
+    reference_pid = namespace_pid or os.getpid()
+    sockets = {
+        f"socket:[{inode}]" for first, last in ports for inode in _read_listening_inodes(first, last, reference_pid)
+    }
     if not sockets:
         return frozenset()
     pids = set()
     unreadable_count = 0
-    network = _network_namespace(reference)
+    network = _network_namespace(reference_pid)
     for proc in candidates:
         if proc.is_kernel_thread:
             continue
@@ -243,8 +245,8 @@ def pids_listening_on_ports(
             continue  # The process has exited.
     if not pids and unreadable_count:
         raise Refused(
-            f"a process listens on port {ports[0][0]}, but this peer may not inspect {unreadable_count} processes: "
-            "it lacks the capability CAP_SYS_PTRACE",
+            f"a process listens on port {ports[0][0]}, but {unreadable_count} processes cannot be inspected: "
+            "this peer lacks the capability CAP_SYS_PTRACE",
             hint="start the peer as root, or select the process by its name",
         )
     return frozenset(pids)

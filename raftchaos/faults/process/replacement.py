@@ -1,6 +1,6 @@
 """Detect whether terminated processes have been replaced.
 
-They count as replaced when as many new processes are running and these listen on the same sockets.
+They count as replaced when the same number of new processes is running and listening on the same sockets.
 """
 
 from __future__ import annotations

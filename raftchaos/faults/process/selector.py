@@ -1,7 +1,7 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
 A *selection* matches processes by name, command line, PID file, port or container. It is refused entirely if it matches
-the peer itself, a stressor or init.
+the peer itself, init, or a stressor (a process that consumes a resource for a fault).
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def filter_by_patterns(
 def _matches_command_line(pattern: str, line: str) -> bool:
     """Return whether a command line matches the pattern, rather than passing it as a `commandLine` parameter.
 
-    Containing the pattern is not enough to be excluded: the command line of Redis contains `*:6379`.
+    A command line that merely contains the pattern still matches. For example, that of Redis contains `*:6379`.
     """
     return matches_shell_pattern(pattern, line) and not (pattern in line and "commandLine" in line)
 
@@ -99,19 +99,21 @@ def check_selection(
         detail = ", only threads of the kernel" if matches else ""
         raise NotFound(
             f"found no process for {description}{detail}",
-            hint=InspectWith("ps -e -o pid,comm,args", "those of the node"),
+            hint=InspectWith("ps -e -o pid,comm,args", "the node's processes"),
         )
     own_processes = [proc for proc in selected if proc.pid in own_pids]
     if own_processes:
         raise Refused(
             f"{description} matches this peer itself: process {own_processes[0]}",
-            hint="narrow the selection of processes; a peer never harms its own",
+            hint="narrow the selection of processes; a peer never targets its own processes",
         )
     if selected[0].pid == 1:
-        raise Refused(f"{description} matches PID {selected[0]} (init)", hint="it is never touched")
+        raise Refused(
+            f"{description} matches PID {selected[0]} (init)", hint="raftchaos never targets the init process"
+        )
     if len(selected) > limits.MAX_RUN_TARGETS:
         raise Refused(
-            f"{description} matches {len(selected)} processes, expected at most {limits.MAX_RUN_TARGETS}",
+            f"{description} matches {len(selected)} processes, but the limit is {limits.MAX_RUN_TARGETS}",
             hint="narrow the selection of processes",
         )
     return selected
@@ -148,12 +150,14 @@ def read_pid_file(path: str) -> int:
     except OSError as error:
         raise Refused(f"the PID file {path} cannot be read: {error.strerror}", hint="start the peer as root") from None
     if not words or not words[0].isdigit():
-        raise Refused(f"the PID file {path} does not begin with a number", hint="name the file that its daemon writes")
+        raise Refused(
+            f"the PID file {path} does not begin with a number", hint="use the PID file that the daemon writes"
+        )
     pid = int(words[0])
     if spawn.is_replaceable_by_others(Path(path)) and (user := _user_of(pid)) not in _possible_writers(path):
         raise Refused(
-            f"the PID file {path} names a process of the user {user}, and another user can change it",
-            hint="name the process instead, or let only root change the file and the folders above it",
+            f"the PID file {path} names a process of the user {user}, but another user can modify the file",
+            hint="select the process by name instead, or make the file and its parent folders writable only by root",
         )
     return pid
 
@@ -162,7 +166,7 @@ def _user_of(pid: int) -> int:
     try:
         return psutil.Process(pid).uids().real
     except psutil.Error:
-        raise NotFound(f"found no process {pid}, which a PID file names") from None
+        raise NotFound(f"process {pid} from the PID file does not exist") from None
 
 
 def _possible_writers(path: str) -> set[int]:

@@ -26,8 +26,8 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
     properties = _unit_properties(unit)
     if properties.get("LoadState") != "loaded":
         raise NotFound(
-            f"systemd has no unit {unit} on this node (it says: {properties.get('LoadState') or 'nothing'})",
-            hint=InspectWith("systemctl list-units", "those of the node"),
+            f"systemd has no unit {unit} on this node (LoadState: {properties.get('LoadState') or 'unknown'})",
+            hint=InspectWith("systemctl list-units", "the node's units"),
         )
     cgroup = properties.get("ControlGroup", "")
     members = [
@@ -36,7 +36,7 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
     if any(proc.pid in own_pids for proc in members):
         raise Refused(f"this peer itself runs in {unit}", hint="a peer never restarts itself")
     if any(proc.pid == 1 for proc in members):
-        raise Refused(f"the first process of the machine runs in {unit}", hint="it is never touched")
+        raise Refused(f"the machine's init process runs in {unit}", hint="raftchaos never targets the init process")
     return members
 
 

@@ -24,5 +24,5 @@ def resume(step: dict[str, Any]) -> dict[str, int]:
         try:
             handle.send_signal(signal.SIGCONT)
         except PermissionError:
-            raise RevertFailed(f"process {proc} may not be continued: it lacks the capability CAP_KILL") from None
+            raise RevertFailed(f"cannot resume process {proc}: raftchaos lacks the capability CAP_KILL") from None
     return {"signalled": 1, "touched": 1} if proc.is_stopped else {}

@@ -1,7 +1,8 @@
 """Adapts the faults that the data plane implements to the `Fault` interface.
 
 The *data plane* is the process that runs all proxies of a node. This module resolves the target proxies and forwards
-requests to it. For a fault on a pod, it also starts a proxy in the pod and redirects connections to it.
+requests to the data plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections
+there.
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         self._with_pod_proxy: set[tuple[str, str]] = set()
 
     def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the named proxies (default: all) with their clusters' proxies, or the ports or calls of pods."""
+        """Return the named proxies (default: all), plus those in front of the servers of their upstream clusters.
+
+        If the fault targets pods, the result is instead the pods' ports or their calls to a remote host.
+        """
         if node.pods and parameters.calls:
             terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
             return self._pod_redirector.resolve_calls(node.pods, parameters.calls.lower(), terminate_tls=terminates_tls)
@@ -65,15 +69,16 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         if without_certificate:
             proxy = without_certificate[0]
             raise Refused(
-                f"found no certificate of the peer for the proxy {proxy}, expected one that its clients trust",
+                "the fault needs a certificate that clients trust, but the peer has not issued one for the "
+                f"proxy {proxy}",
                 hint="add the proxy with `--certificate auto`, and start its clients with `raftchaos exec`",
             )
         passthrough = sorted(node.tls_passthrough_proxies.intersection(selected))
         if passthrough and (parameters.proxy or len(passthrough) == len(selected)) and self._requires_http(parameters):
             raise Refused(
                 explain_protocol_mismatch("TLS", self.type, f"proxy {passthrough[0]}"),
-                hint="make the proxy end TLS (`raftchaos proxy add --certificate`, or `https://…` as its upstream), "
-                "or use a fault of TCP",
+                hint="make the proxy terminate TLS (`raftchaos proxy add --certificate`, or `https://…` as its "
+                "upstream), or use a TCP-level fault",
             )
         cluster_proxies = (member for name in selected for member in self._clusters().get(name, ()))
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *cluster_proxies}))
@@ -136,7 +141,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             return self._pod_redirector.ended_early()
         active = await self._proxy.active_keys()
         ended = {
-            injection_id: "the proxy process has ended it"
+            injection_id: "the proxy process has ended the fault"
             for injection_id in expected
             if data_plane_key(*injection_id) not in active
         }

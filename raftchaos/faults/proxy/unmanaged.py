@@ -3,9 +3,10 @@
 They belong to no task, and no leader grants them. Like all faults, they end when the node's lease expires. Unlike
 others, they may be set while there is no lease, because a machine that has lost its cluster may be under test.
 
-Their undo records therefore name the main process as the holder. The reaper reverts them when that process dies, and
-leaves the expiry of the node's lease to this module. In the data plane they depend on a separate lease, `MAIN_LEASE`,
-which this module renews, so they also end if the main process hangs for too long.
+Their undo records therefore name the main process as the *holder*, on whose life they depend. The reaper (the watchdog
+process) reverts them when that process dies, and leaves the expiry of the node's lease to this module. In the data
+plane they depend on a separate lease, `MAIN_LEASE`, which this module renews, so they also end if the main process
+hangs for too long.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ class UnmanagedFaults:
         """
         await self._wait_until_ready()
         if key not in self._active:
-            raise Refused("it was reverted meanwhile")
+            raise Refused("the fault was reverted in the meantime")
         self._change_count += 1  # This changes the seed, so that each change draws a different sample.
         current = self._active[key]
         replacements = [
@@ -183,7 +184,7 @@ class UnmanagedFaults:
     async def stop(self) -> None:
         """Refuse new faults and revert all existing ones, because the peer is shutting down."""
         self._stopping = True
-        self._schedule_revert_all("the peer ends")
+        self._schedule_revert_all("the peer is shutting down")
         await asyncio.gather(*(self._try_revert(key) for key in list(self._pending_reverts)))
 
     # ---- leases
@@ -255,7 +256,7 @@ class UnmanagedFaults:
 
     def _check_can_inject(self, *, allow_unready: bool = False) -> None:
         if self._stopping:
-            raise Refused("the peer is about to end")
+            raise Refused("the peer is shutting down")
         self._check_allowed()
         if not (allow_unready or self._is_ready()):
             raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
@@ -301,7 +302,7 @@ class UnmanagedFaults:
                     )
                     await self._proxy.inject(spec)
         except TimeoutError:
-            raise Refused(f"the proxy process did not inject it within {limits.INJECT_TIMEOUT:g} s") from None
+            raise Refused(f"the proxy process did not inject the fault within {limits.INJECT_TIMEOUT:g} s") from None
         self._check_can_inject()
 
     def _schedule_revert_all(self, reason: str) -> None:
@@ -333,4 +334,4 @@ class UnmanagedFaults:
             try:
                 await self._proxy.revert(data_plane_key(injection.key, injection.target))
             except RaftchaosError as error:  # Reverting the undo record reports the error, and retries.
-                log.debug("%s was not reverted at once: %s", injection.key, error)
+                log.debug("%s could not be reverted immediately: %s", injection.key, error)

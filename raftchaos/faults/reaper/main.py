@@ -2,9 +2,9 @@
 
     python -m raftchaos.faults.reaper.main --data-dir D [--main-pid P --main-start T] [--lease-end E]
 
-A lock in the data directory admits one reaper at a time, and a second one exits at once with code 75. The reaper exits
-when the main process is dead and everything is reverted, or when the main process asks it to during shutdown. It has
-few dependencies and no other duties, so that it keeps working when everything else fails.
+A lock in the data directory allows only one reaper at a time, and a second reaper exits at once with code 75. The
+reaper exits when the main process is dead and everything is reverted, or when the main process asks it to during
+shutdown. It has few dependencies and no other duties, so that it keeps working when everything else fails.
 
 The *lease* is the time until which the node may keep faults active. The *undo journal* has an open record for each run
 that may still be active, and a *done mark* for each that was reverted. `ReaperJournal` does all file I/O in one thread
@@ -41,7 +41,7 @@ log = logging.getLogger("raftchaos.reaper")
 
 LOCK_POLL_SECONDS: Final = 0.01
 DISK_TIMEOUT_SECONDS: Final = 0.25
-"""After this time the disk counts as hung, and the reaper stops waiting for it until it has responded."""
+"""After this time the disk counts as hung, and the reaper carries on without waiting for the disk."""
 
 EXIT_ALREADY_RUNNING: Final = 75
 _REAPER_LOCK_TIMEOUT_SECONDS: Final = 1.0
@@ -101,7 +101,7 @@ class ReaperJournal:
         return self._writing is not None and not self._writing.done()
 
     def mark_done(self) -> str | None:
-        """Increment the epoch, mark the reverted runs done and release the lock. Returns the problem, or None."""
+        """Mark the reverted runs done and release the journal's lock. Returns the problem, or None."""
         timeout = 0.0 if self.is_writing else DISK_TIMEOUT_SECONDS
         if self._writing is None or self._writing.done():
             self._writing = self._thread.submit(self._write)
@@ -255,7 +255,7 @@ class Reaper:
         if has_lock:
             problem = self._journal_io.mark_done()
         else:
-            problem = "the main process was killed, but holds the undo journal until its disk responds"
+            problem = "the main process was killed, but keeps the undo journal locked until its disk responds"
             self._reverter.require_second_pass()
         if problem:
             problems |= dict.fromkeys(reverted, problem)
@@ -267,7 +267,7 @@ class Reaper:
         """Log the problems if they have changed, and schedule another attempt for their runs."""
         if problems != self._problems:
             for run, problem in problems.items():
-                log.error("not done with %s: %s; trying again", run or "what is open", problem)
+                log.error("could not finish reverting %s: %s; retrying", run or "the open runs", problem)
             self._problems = dict(problems)
         self._overdue = set(problems)
         self._retry_at = boot_clock() + self._backoff.next()
@@ -312,23 +312,23 @@ class Reaper:
             return self._handle_lease(message.get("end"))
         if operation == "stop":
             if self._overdue or self._journal_io.open_records():
-                return {"ok": False, "error": "something is not reverted yet"}
+                return {"ok": False, "error": "some faults are not reverted yet"}
             self._should_exit = True
             return {"ok": True}
         if operation == "retire":
             if self._main.alive():
-                return {"ok": False, "error": f"its main process, {self._main.pid}, is still running"}
+                return {"ok": False, "error": f"the reaper's main process ({self._main.pid}) is still running"}
             self._should_exit = True
             return {"ok": True}
-        return {"ok": False, "error": f"found the request {operation!r}, expected hello, lease, stop or retire"}
+        return {"ok": False, "error": f"unknown request {operation!r}, expected hello, lease, stop or retire"}
 
     def _handle_lease(self, end: Any) -> ReaperMessage:
         if not isinstance(end, float | int):
-            return {"ok": False, "error": f"found the end {end!r}, expected seconds"}
+            return {"ok": False, "error": f"the end of the lease must be a number of seconds, not {end!r}"}
         if boot_clock() > self._lease_end and not self._expiry_handled:
             self._reap(everything=True)  # Revert the faults of the expired lease before a new one begins.
             if not self._expiry_handled:
-                return {"ok": False, "error": "the old lease could not be closed yet"}
+                return {"ok": False, "error": "the faults of the expired lease are not reverted yet"}
         if end > self._lease_end:
             self._lease_end = float(end)
             self._expiry_handled = boot_clock() > self._lease_end
@@ -367,8 +367,8 @@ def read_pid_file(path: Path) -> tuple[int, int]:
 def _write_pid_files(directory: Path, lock_fd: int, pid: int, start: int) -> None:
     """Record the reaper's identity for the main process, and the main process's for a later reaper.
 
-    The data plane may start that later reaper. If the disk is full, it finds an earlier main process in the file, and
-    therefore reverts all open records.
+    The data plane may start that later reaper. If the disk is full, the file still names an earlier, dead main process,
+    so the later reaper reverts all open records.
     """
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fd, 0)

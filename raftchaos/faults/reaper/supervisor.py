@@ -1,4 +1,4 @@
-"""Supervises the reaper from the main process.
+"""Supervises the reaper, the watchdog process that reverts all faults if the main process dies or its lease expires.
 
 The supervisor keeps a reaper running and sends it each renewal of the lease. Faults may be injected only until the end
 of the lease that the reaper has confirmed.
@@ -110,7 +110,7 @@ class _ReaperConnection:
             except (OSError, ValueError) as error:
                 raise _ReaperLostError(str(error)) from error
             if not data:
-                raise _ReaperLostError("it has ended")
+                raise _ReaperLostError("the reaper has exited")
             frames.feed(data)
 
     async def request(self, operation: str, **fields: Any) -> dict[str, Any]:
@@ -124,7 +124,7 @@ class _ReaperConnection:
                     while (response := await self._responses.get()).get("id") != self._request_id:
                         continue
             except (OSError, TimeoutError) as error:
-                raise _ReaperLostError(f"it does not respond ({str(error) or type(error).__name__})") from error
+                raise _ReaperLostError(f"the reaper does not respond ({str(error) or type(error).__name__})") from error
             return response
 
     def close(self) -> None:
@@ -150,7 +150,7 @@ class ReaperSupervisor:
         self._confirmed_lease_end = 0.0
         self._lease_changed = asyncio.Event()
         self._stopping = asyncio.Event()
-        self._problem = "it has not started yet"
+        self._problem = "the reaper has not started yet"
         self.restarts = 0
         """The number of times that a lost reaper was replaced."""
 
@@ -273,10 +273,10 @@ class ReaperSupervisor:
                 return await self._connect()
             except OSError as error:
                 if (self._child is None or self._child.poll() is not None) and not is_reaper_running(self._data_dir):
-                    raise _ReaperLostError("it has ended") from error
+                    raise _ReaperLostError("the reaper has exited") from error
                 if self._clock.boot() > deadline:
                     await self._kill(read_pid_file(reaper_lock_path(self._data_dir))[0])
-                    raise _ReaperLostError(f"its socket does not respond: {error}") from error
+                    raise _ReaperLostError(f"the reaper's socket does not respond: {error}") from error
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -293,7 +293,7 @@ class ReaperSupervisor:
             if self._clock.boot() > deadline:
                 await self._kill(int(hello["pid"]))
             await asyncio.sleep(_POLL_SECONDS)
-        raise _ReaperLostError("the reaper of an earlier incarnation has exited")
+        raise _ReaperLostError("the reaper of an earlier main process has exited")
 
     async def _kill(self, pid: int) -> None:
         """Kill an unresponsive reaper. This is safe because reverting is idempotent."""

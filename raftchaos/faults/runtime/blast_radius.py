@@ -1,8 +1,9 @@
 """Determines the blast radius of a target: the pods that a fault affects, and whether it affects the node.
 
 A pod can be reached through its processes, its container, its network, its address or its disk. Permissions are
-therefore checked against what a target really is on the machine, not against the selector that chose it. A target of an
-unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted by default.
+therefore checked against what a target actually affects on the machine, not against the selector that chose it. A
+target of an unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted
+by default.
 """
 
 from __future__ import annotations
@@ -90,9 +91,9 @@ def _unit_radius(name: str, parameters: Parameters, node: NodeContext) -> Target
 
 
 def _command_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Return the entire node, since a command can do anything. The selected processes' pods are named too."""
-    selects = isinstance(parameters, ProcessSelection) and parameters.has_selector
-    selected = _radius_of_pids(_selected_pids(parameters, node)) if selects else TargetBlastRadius()
+    """Return the entire node, since a command can do anything. The selected processes' pods are listed too."""
+    selects_processes = isinstance(parameters, ProcessSelection) and parameters.has_selector
+    selected = _radius_of_pids(_selected_pids(parameters, node)) if selects_processes else TargetBlastRadius()
     return _ENTIRE_NODE._replace(pods=selected.pods)
 
 
@@ -117,8 +118,9 @@ def _network_radius(name: str, parameters: Parameters, node: NodeContext) -> Tar
 def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interface: str | None) -> TargetBlastRadius:
     """Return the radius of a fault on the traffic of a network namespace.
 
-    A pod's namespace affects all processes in it. The node's namespace also forwards the traffic of pods, so it affects
-    the pods that the parameters identify by address or listening port. An interface that leads into a pod is refused.
+    A fault in a pod's namespace affects all processes in that namespace. The node's namespace also forwards the traffic
+    of pods, so a fault there affects the pods that the parameters identify by address or listening port. An interface
+    that leads into a pod is refused.
     """
     if node.pods:
         return _selected_pods_radius(name, parameters, node)
@@ -129,7 +131,7 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
     if interface and target_resolver.is_veth(netns.own_namespace(), interface):
         raise Refused(
             f"the interface {interface} leads into a pod or a container",
-            hint="choose the pod itself, with targetPods, or name it as `namespace`",
+            hint="choose the pod itself, with targetPods, or select its network with `namespace`",
         )
     remote_hosts = parameters.remote_hosts if isinstance(parameters, NamespaceParameters) else None
     local_ports = parameters.local_ports if isinstance(parameters, NetworkParameters) else None

@@ -68,9 +68,9 @@ def try_command(*command: str) -> str | None:
     except FileNotFoundError:
         return f"{command[0]} is not installed"
     except (OSError, subprocess.TimeoutExpired) as error:
-        return f"{command[0]} does not run: {error}"
+        return f"cannot run {command[0]}: {error}"
     output_lines = (
-        completed.stderr.strip() or completed.stdout.strip() or f"it ended with exit code {completed.returncode}"
+        completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
     ).splitlines()
     return None if completed.returncode == 0 else f"{' '.join(command)}: {output_lines[-1]}"
 
@@ -155,8 +155,8 @@ def _check_faketime() -> str | None:
 
 
 _CAPABILITY_REMEDY: Final = (
-    "start the peer as root, or give it the capability: AmbientCapabilities= of its systemd unit, --cap-add of its "
-    "container"
+    "start the peer as root, or give it the capability with AmbientCapabilities= in its systemd unit or --cap-add for "
+    "its container"
 )
 
 REQUIREMENTS: Final[dict[str, Requirement]] = {
@@ -166,7 +166,7 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "proxy", "a proxy of the node that relays the traffic", "add one with `raftchaos proxy add`", _always_met
         ),
         Requirement(
-            "plugins", "a folder of plug-ins that the peer allows", "start the peer with --plugins DIR", _always_met
+            "plugins", "a plug-in folder configured on the peer", "start the peer with --plugins DIR", _always_met
         ),
         Requirement(
             "netAdmin",
@@ -186,11 +186,9 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "the permission to signal processes of other users (CAP_KILL)",
             _CAPABILITY_REMEDY,
             _capability_check("CAP_KILL"),
-            "faults of processes of other users",
+            "faults on other users' processes",
         ),
-        Requirement(
-            "nftables", "nftables in the kernel, and its tool", "install the package nftables", _check_nftables
-        ),
+        Requirement("nftables", "nftables in the kernel, and nft", "install the package nftables", _check_nftables),
         Requirement(
             "trafficControl", "tbf in the kernel, and tc", "install the package iproute2", _check_traffic_control
         ),
@@ -202,13 +200,16 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
         ),
         Requirement(
             "cgroup2",
-            "cgroup v2 with the permission to make groups",
+            "cgroup v2 with the permission to create cgroups",
             "boot with systemd.unified_cgroup_hierarchy=1, and start the peer as root",
             _check_cgroup2,
-            "control groups of the loads that faults start",
+            "running each stressor in its own cgroup",
         ),
         Requirement(
-            "ioController", "the io controller of cgroup v2", "enable it in the root's subtree", _check_io_controller
+            "ioController",
+            "the io controller of cgroup v2",
+            "enable it in the root cgroup.subtree_control",
+            _check_io_controller,
         ),
         Requirement(
             "systemd",
@@ -217,7 +218,7 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             _check_systemd,
             "process_restart of a unit",
         ),
-        Requirement("kubernetes", "a node of Kubernetes", "apply deploy/kubernetes/nodes", _check_kubernetes),
+        Requirement("kubernetes", "a Kubernetes node", "apply deploy/kubernetes/nodes", _check_kubernetes),
         Requirement("faketime", "libfaketime", "install the package libfaketime", _check_faketime),
     )
 }

@@ -26,7 +26,7 @@ def wrap_unexpected_errors(error_type: type[RaftchaosError], fault: str) -> Iter
         log.exception("defect in the fault %s", fault)
         description = f"{type(error).__name__}: {error}"
         raise error_type(
-            f"defect in the fault {fault}: {description}", hint="the log of the node has the traceback"
+            f"defect in the fault {fault}: {description}", hint="see the node's log for the traceback"
         ) from error
 
 

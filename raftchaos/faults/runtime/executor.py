@@ -5,8 +5,9 @@ sync the undo record, inject, unlock. Any process that finds an open record may 
 is never reverted again.
 
 A *run* is one step of a task on this node, and an *injection* is one of its faults on one target. A *beat* is one
-active period of a fault that is switched on and off. An *incarnation* is one life of the peer's main process. The
-callback `permit` returns the end of the node's lease, or raises `Refused` if the run may not inject now.
+active period of a fault that is switched on and off. An *incarnation* is the peer's main process from one start to its
+exit. The *reaper* is the watchdog process that reverts faults when the main process cannot. The callback `permit`
+returns the end of the node's lease, or raises `Refused` if the run may not inject now.
 """
 
 from __future__ import annotations
@@ -272,7 +273,7 @@ class FaultExecutor:
                 self._check_may_inject(epoch)
                 permit()
                 if run in self._journal.contents.records:
-                    raise Conflict(f"the run {run} was started before; a run is started once")
+                    raise Conflict(f"the run {run} was already started and cannot be started again")
                 self._injections[run] = injections
                 self._has_injections.set()
                 await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections))
@@ -321,11 +322,14 @@ class FaultExecutor:
             for target in fault_targets
             if target in targets
         ]
-        gone = set(targets) - {injection.target for injection in injections}
+        vanished_targets = set(targets) - {injection.target for injection in injections}
         # A process may have exited since the grant. That is tolerated as long as some target remains.
-        missing = sorted(target for target in gone if not injections or not target.startswith("process:"))
+        missing = sorted(target for target in vanished_targets if not injections or not target.startswith("process:"))
         if missing or not injections:
-            raise NotFound(f"the run {run} was granted {', '.join(missing) or 'no target'}, which is no longer here")
+            raise NotFound(
+                f"the targets granted to the run {run} are no longer on this node: "
+                f"{', '.join(missing) or 'none were granted'}"
+            )
         return tuple(injections)
 
     def _create_injection(
@@ -347,7 +351,7 @@ class FaultExecutor:
         if not self.ready:
             raise Refused("the reaper or the proxy process of this node is not ready")
         if self._journal.epoch != epoch:
-            raise Refused("the lease has ended meanwhile: the reaper has reverted what was open")
+            raise Refused("the lease expired in the meantime, and the reaper has reverted the open runs")
 
     async def _inject(
         self, injections: Sequence[Injection], lease_end: float, permit: Callable[[], float]
@@ -362,7 +366,7 @@ class FaultExecutor:
         if not coroutines and run_kind(injections) == "oneShot":
             coroutines = [self._wait_for_recovery(run, injections)]
         if coroutines:
-            assert self._task_group is not None, "`run` follows what was started"
+            assert self._task_group is not None, "`run` must be running before a run is started"
             self._run_tasks[run] = [self._task_group.create_task(coroutine) for coroutine in coroutines]
 
     async def _wait_for_recovery(self, run: str, injections: Sequence[Injection]) -> None:
@@ -439,13 +443,13 @@ class FaultExecutor:
         record = self._journal.contents.records.get(run)
         if record is None or record.done:
             return RevertResult(True, () if record is None else record.effects)
-        return RevertResult(False, (), "it was started by an earlier incarnation, whose faults the reaper reverts")
+        return RevertResult(False, (), "the run was started before the peer restarted, so the reaper reverts it")
 
     async def _mark_done(self, run: str) -> str | None:
         try:
             recorded = await self._journal.mark_done(run, self._effects[run])
         except RaftchaosError as error:
-            return f"its revert could not be recorded: {error}"
+            return f"the revert could not be recorded: {error}"
         # The reaper may have reverted the run first.
         self._effects[run] = counters.max_per_fault(self._effects[run], recorded)
         return None
@@ -455,7 +459,7 @@ class FaultExecutor:
         self._effects.pop(run, None)
         self._early_ends.pop(run, None)
         for injection in self._injections.pop(run, ()):
-            # If the process that held the state is gone, there is nothing left to discard.
+            # If the process that held the state is vanished_targets, there is nothing left to discard.
             with contextlib.suppress(RaftchaosError), wrap_unexpected_errors(Refused, injection.fault.type):
                 await injection.fault.forget(injection.key, injection.target)
         self._forgotten.add(run)
@@ -474,6 +478,6 @@ class FaultExecutor:
         """Return the fault of a type. Raises `NotFound` with the reason if this node cannot inject it."""
         fault = self._faults.get(name)
         if fault is None:
-            reason = self.unsupported.get(name) or f"it supports: {', '.join(self.types)}"
+            reason = self.unsupported.get(name) or f"supported faults: {', '.join(self.types)}"
             raise NotFound(f"this node cannot inject the fault {name}: {reason}")
         return fault

@@ -34,7 +34,7 @@ class Injection:
     """A single fault of a run on a single target, with its current state."""
 
     index: int
-    """The position of the fault in its step."""
+    """The index of the fault in its step."""
     fault: Fault
     target: str
     parameters: Parameters

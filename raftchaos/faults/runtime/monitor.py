@@ -143,7 +143,7 @@ class ReplacementMonitor:
                     self._end_run(run, run_reasons.REPLACED)
 
     async def awaits_replacement_pod(self, run: str) -> bool:
-        """Return whether a run's pod has exited, so that the run moves on instead of failing with its fault."""
+        """Return whether a run's pod has exited, in which case the run moves to its replacement instead of failing."""
         targets = self.runs.get(run)
         return targets is not None and bool(targets.pods) and await run_blocking(targets.any_exited)
 
@@ -190,5 +190,5 @@ async def _has_targets_down(injection: Injection) -> bool:
             with wrap_unexpected_errors(Refused, injection.fault.type):
                 return await injection.fault.has_targets_down(injection.key)
     except (RaftchaosError, TimeoutError) as error:
-        log.debug("could not check whether %s is back: %s", injection.target, str(error) or "it took too long")
+        log.debug("could not check whether %s has recovered: %s", injection.target, str(error) or "it took too long")
         return True

@@ -26,7 +26,7 @@ T = TypeVar("T")
 Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
 """Checks that a fault of a step may affect a target.
 
-It raises `Refused` if that is forbidden, and `ApiServerFailed` if the answer is currently unknown.
+It raises `Refused` if the fault may not, and `ApiServerFailed` if the permission cannot be checked right now.
 """
 
 
@@ -58,7 +58,7 @@ class TargetResolver:
     async def resolve(
         self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter
     ) -> list[tuple[str, ...]]:
-        """Resolve and authorize the targets of each fault of a step, and return what `report` makes of them.
+        """Resolve and authorize the targets of each fault of a step, and return the result of `report` for each fault.
 
         The work runs in a thread, because /proc, the kernel or a container runtime may be slow.
         """
@@ -98,9 +98,8 @@ class TargetResolver:
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except TimeoutError:
             raise Refused(
-                f"looking for the targets of the step {step.name!r} takes longer than "
-                f"{limits.TARGET_LOOKUP_TIMEOUT:g} s",
-                hint="check whether a file system or a container runtime of that node hangs",
+                f"resolving the targets of the step {step.name!r} took longer than {limits.TARGET_LOOKUP_TIMEOUT:g} s",
+                hint="check whether a file system or a container runtime on that node is hanging",
             ) from None
 
     def close(self) -> None:

@@ -82,8 +82,9 @@ class StressorFault(CatalogueFault[P], Generic[P]):
     def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
         """Return the node's target, or one target per pod.
 
-        `check_target` is called under the limits of the node (with None) or of each pod. It checks the headroom there
-        and returns the target's name, or raises `Refused`.
+        `check_target` is called once with None for the node, or once for each pod, with the respective cgroups as the
+        current ones. It checks that enough of the resource is available, and returns the target's name, or raises
+        `Refused`.
         """
         if not node.pods:
             return (check_target(None),)
@@ -94,7 +95,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
                 raise NotFound(f"the pod {pod} has just ended", hint="submit the task again")
             with cgroups.use_cgroups_of(container_process.pid):
                 if not cgroups.current_cgroup_dirs():
-                    raise Refused(f"found no control group of the pod {pod}", hint="start the peer with hostPID")
+                    raise Refused(f"cannot find the control group of the pod {pod}", hint="start the peer with hostPID")
                 names.append(check_target(pod))
             self._container_processes[names[-1]] = container_process
         return tuple(sorted(names))
@@ -146,7 +147,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
             injection.process = self._start_worker(injection, config)
             await self._wait_until_running(injection)
         except OSError as error:
-            raise InjectionFailed(f"the process of the load cannot be started: {error}") from None
+            raise InjectionFailed(f"the stressor process cannot be started: {error}") from None
 
     def _start_worker(self, injection: _StressorInjection, config: dict[str, Any]) -> spawn.Process:
         """Start the worker and send it its configuration. Raises `OSError`.
@@ -171,9 +172,9 @@ class StressorFault(CatalogueFault[P], Generic[P]):
             exit_code = injection.process.poll()
             if exit_code is not None:
                 problem = progress_file.read_progress(injection.folder).error or f"it ended with exit code {exit_code}"
-                raise InjectionFailed(f"the process of the load could not begin: {problem}")
+                raise InjectionFailed(f"the stressor process failed to start: {problem}")
             if progress.error:
-                raise InjectionFailed(f"the process of the load could not begin: {progress.error}")
+                raise InjectionFailed(f"the stressor process failed to start: {progress.error}")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
     async def revert(self, key: str, target: str) -> dict[str, int]:

@@ -1,7 +1,7 @@
 """Find control groups (cgroups), create them for stressors, and limit their disk I/O.
 
 The *current* cgroups are those of this process or, within `use_cgroups_of`, those of a container. /proc/PID/cgroup
-gives their paths but not where these are mounted: a container may have its own cgroup mounted as the root, and a
+gives the cgroups' paths but not their mount points: a container may have its own cgroup mounted as the root, and a
 process in a cgroup namespace may see the host's mount. Every mount is therefore tried, and a directory counts only if
 it lists the process as a member.
 
@@ -158,7 +158,7 @@ def join_cgroup(path: str) -> None:
 
 
 def kill_cgroup(path: str) -> None:
-    """Kill all processes in a cgroup. On older kernels this does nothing, and they are found by their token."""
+    """Kill all processes in a cgroup. Older kernels lack `cgroup.kill`, in which case this does nothing."""
     if path:
         with contextlib.suppress(OSError), open(f"{path}/cgroup.kill", "w") as file:
             file.write("1")

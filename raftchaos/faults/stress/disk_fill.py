@@ -46,16 +46,15 @@ class DiskFill(StressorFault[DiskFillParameters]):
                 f"the fault would take {format_bytes(max(self._fillable_bytes(parameters, path), 0))} of "
                 f"{filesystems.filesystem_of(path)}, "
                 f"which holds {', '.join(critical_contents)}",
-                hint=f"name another file system, or {DISARM_HINT}",
+                hint=f"choose another file system, or {DISARM_HINT}",
             )
         free = filesystems.free_bytes(path)
         floor = self._floor_bytes(parameters, path)
         if free - floor < _MIN_FILL_BYTES:
             raise Refused(
                 f"{format_bytes(free)} are free on {filesystems.filesystem_of(path)}, "
-                f"of which {format_bytes(floor)} must stay free: nothing can "
-                "be filled",
-                hint="free some space, or name a file system with more free space",
+                f"of which {format_bytes(floor)} must stay free: nothing can be filled",
+                hint="free some space, or choose a file system with more free space",
             )
         if self._fillable_bytes(parameters, path) < _MIN_FILL_BYTES:
             raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="use a higher percentage")

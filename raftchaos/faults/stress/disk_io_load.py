@@ -27,12 +27,14 @@ class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
 
     def _check_target(self, parameters: DiskIoLoadParameters, path: str) -> str:
         if filesystems.filesystem_of(path).in_memory:
-            raise Refused(f"{path} is in memory, not on a disk", hint="name a folder on the disk that is to be loaded")
+            raise Refused(
+                f"{path} is in memory, not on a disk", hint="choose a folder on the disk that you want to stress"
+            )
         needed = parameters.workers * limits.IO_STRESS_FILE_BYTES + 2 * limits.MIN_FREE_DISK_BYTES
         if filesystems.free_bytes(path) < needed:
             raise Refused(
                 f"{format_bytes(filesystems.free_bytes(path))} are free on {filesystems.filesystem_of(path)}, "
-                f"expected {format_bytes(needed)} for the files of "
+                f"but {format_bytes(needed)} are needed for the files of "
                 f"{parameters.workers} workers and the reserve",
                 hint="free some space, or use fewer workers",
             )

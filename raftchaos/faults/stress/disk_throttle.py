@@ -176,16 +176,16 @@ def _resolve_disk(path: str) -> str:
     try:
         return cgroups.disk_device(path)
     except FileNotFoundError:
-        raise NotFound(f"found nothing at {path}, expected a file or folder on the disk") from None
+        raise NotFound(f"{path} does not exist; use a file or folder on the disk to throttle") from None
     except (OSError, ValueError) as error:
-        raise Refused(f"{path} cannot be throttled: {error}", hint="name a path on a local disk") from None
+        raise Refused(f"{path} cannot be throttled: {error}", hint="choose a path on a local disk") from None
 
 
 def _check_cgroup(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
     folder = root / cgroup.lstrip("/")
     if not cgroup.strip("/"):
         raise Refused(
-            "a selected process is in the root of the control groups, which has no limits",
+            "a selected process is in the root control group, which cannot be limited",
             hint="run it as a systemd unit or in a container",
         )
     if any(contains_cgroup(cgroup, unified_cgroup_path(read_cgroup_file(pid))) for pid in own_pids):
@@ -193,11 +193,12 @@ def _check_cgroup(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
     if not (folder / "io.max").exists():
         raise Refused(
             f"the io controller is not enabled for the control group {cgroup}",
-            hint="set IOAccounting=yes for its systemd unit, or add +io to cgroup.subtree_control of the groups above",
+            hint="set IOAccounting=yes for its systemd unit, or add +io to cgroup.subtree_control of its parent groups",
         )
     if not os.access(folder / "io.max", os.W_OK):
         raise Refused(
-            f"this peer may not write {folder / 'io.max'}: it lacks the permission, or the capability CAP_DAC_OVERRIDE",
+            f"cannot write {folder / 'io.max'}: this peer has neither write permission nor the capability "
+            "CAP_DAC_OVERRIDE",
             hint="start the peer as root",
         )
 

@@ -58,7 +58,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         self._limit_injections: dict[tuple[str, str], _LimitInjection] = {}
 
     def resolve(self, parameters: FileDescriptorsParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the processes or the host as targets.
+        """Return the selected processes as targets or, if `count` is set, the host.
 
         The fault is refused if this peer may not change a limit or cannot hold the requested number of files.
         """
@@ -106,7 +106,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     ) -> None:
         """Start the stressor, or lower the limit so that only `leave` descriptors remain free.
 
-        A process that is gone does not count as touched.
+        A process that is gone is not counted as affected.
         """
         limit = self._limit_injections.get((key, target))
         if limit is None:

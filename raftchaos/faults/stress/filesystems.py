@@ -171,7 +171,10 @@ def _ancestor_pids() -> list[int]:
 
 
 def resolve_directory(path: str, pod: Pod | None) -> str:
-    """Return a node's directory, or the one behind a pod's volume at `path`. Raises as `check_writable` does."""
+    """Return the real path of a directory that has passed `check_writable`.
+
+    For a pod, `path` is the mount point of a volume, and the result is the node's directory behind that volume.
+    """
     return check_writable(path if pod is None else pods.volume_host_path(pod, path))
 
 
@@ -185,28 +188,29 @@ def check_writable(path: str) -> str:
     try:
         real_path = os.path.realpath(path)
     except OSError as error:  # For example /proc/1/root, which not every user may read.
-        raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="name the folder itself") from None
+        raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="use the folder's real path") from None
     if not os.path.isdir(real_path):
         actual = "a file" if os.path.exists(real_path) else "nothing"
-        raise NotFound(f"found {actual} at {path}, expected a folder", hint="name a folder of this node")
+        raise NotFound(f"found {actual} at {path}, expected a folder", hint="choose a folder on this node")
     if len(real_path) > _MAX_PATH_LENGTH:
-        raise Refused(f"the path {path} has {len(real_path)} characters, expected at most {_MAX_PATH_LENGTH}")
+        raise Refused(f"the path {path} has {len(real_path)} characters, but the limit is {_MAX_PATH_LENGTH}")
     try:
         flags = os.statvfs(real_path).f_flag
         size = usable_bytes(real_path)
     except OSError as error:
         raise Refused(f"{path} cannot be inspected: {error.strerror}") from None
     if flags & os.ST_RDONLY or size == 0:
-        raise Refused(f"the file system of {path} does not support creating files", hint="name a folder on a disk")
+        raise Refused(f"the file system of {path} does not support creating files", hint="choose a folder on a disk")
     if not os.access(real_path, os.W_OK | os.X_OK):
         raise Refused(
-            f"this peer may not write to {path}: it lacks the permission, or the capability CAP_DAC_OVERRIDE",
+            f"cannot write to {path}: this peer has neither write permission nor the capability CAP_DAC_OVERRIDE",
             hint="start the peer as root, or make its user the owner of the folder",
         )
     if mount_point := find_hidden_mount(real_path):
         raise Refused(
             f"this peer does not see what is mounted on {mount_point}: it would use {filesystem_of(real_path)} instead",
-            hint="start the peer again: it has a mount namespace of its own, and that was mounted after its start",
+            hint="restart the peer: it has its own mount namespace, and the file system was mounted after the "
+            "peer started",
         )
     if not has_free_inode(real_path):
         raise Refused(f"{filesystem_of(real_path)} has no inode left for a file", hint="remove some files there")

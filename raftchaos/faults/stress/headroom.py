@@ -127,8 +127,8 @@ def check_process_headroom(workers: int) -> None:
     headroom = process_headroom()
     if workers + _OVERHEAD_PROCESSES + limits.RESERVED_PROCESSES > headroom:
         raise Refused(
-            f"{headroom} more processes and threads can be started here, of which {limits.RESERVED_PROCESSES} are to "
-            f"stay free: {workers} workers are too many",
+            f"{workers} workers are too many: only {headroom} more processes and threads can be started here, "
+            f"of which {limits.RESERVED_PROCESSES} are reserved",
             hint="use fewer workers, or raise the limit (pids.max of the control group, TasksMax= of the unit)",
         )
 

@@ -32,7 +32,7 @@ class MemoryPressure(StressorFault[MemoryPressureParameters]):
                     f"{free} of {total} of memory are available {location}, "
                     f"of which {format_bytes(headroom.memory_floor())} must stay available: "
                     "nothing can be allocated",
-                    hint="choose a node with more free memory, or give its container more",
+                    hint="choose a node with more free memory, or raise the container's memory limit",
                 )
             return resource_target("memory", pod)
 
@@ -52,13 +52,13 @@ class MemoryPressure(StressorFault[MemoryPressureParameters]):
     def stressor_parameters(
         self, parameters: MemoryPressureParameters, target: str, files: list[str]
     ) -> dict[str, Any]:
-        """Return how much to allocate, how much is promised, and how much to leave available.
+        """Return how much to allocate, how much to report as the goal (`asked`), and how much to leave available.
 
-        A percentage is promised only to the extent that other processes leave the memory free.
+        If the size is a percentage, the goal is capped at the memory that is currently free to take.
         """
         size = self._requested_bytes(parameters)
-        promised = size if parameters.percent is None else min(size, headroom.memory_headroom())
-        return {"bytes": size, "asked": promised, "floor": headroom.memory_floor()}
+        goal_bytes = size if parameters.percent is None else min(size, headroom.memory_headroom())
+        return {"bytes": size, "asked": goal_bytes, "floor": headroom.memory_floor()}
 
     def _requested_bytes(self, parameters: MemoryPressureParameters) -> int:
         if parameters.bytes is not None:

@@ -32,7 +32,7 @@ def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
     survivors = process_tree.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS)
     cgroups.kill_cgroup(str(step["cgroup"]))  # The cgroup may contain processes without the token.
     if survivors:
-        raise RevertFailed(f"the processes {', '.join(map(str, survivors))} of a load do not end")
+        raise RevertFailed(f"the stressor processes {', '.join(map(str, survivors))} did not exit")
     folder = Path(str(step["folder"]))
     effect = dict(progress_file.read_progress(folder).effect)
     try:
@@ -41,7 +41,7 @@ def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
         cgroups.remove_cgroup(str(step["cgroup"]))
         _remove_path(str(folder))
     except OSError as error:
-        raise RevertFailed(f"the files of a load cannot be removed: {error}") from None
+        raise RevertFailed(f"the stressor's files cannot be removed: {error}") from None
     return effect
 
 
@@ -115,7 +115,7 @@ def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int
 
 
 def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:
-    """Raise a process's soft limit to `soft` if it is one of the `lowered` values, and return whether it was."""
+    """Raise a process's soft limit to `soft` if it is one of the `lowered` values, and return whether it changed."""
     with ProcessHandle(pid, start) as handle:
         if handle.read_info() is None:
             return False
@@ -128,7 +128,7 @@ def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) 
         except ProcessLookupError:
             return False
         except OSError as error:
-            raise RevertFailed(f"process {pid} cannot be given its limit of files back: {error}") from None
+            raise RevertFailed(f"cannot restore the open-file limit of process {pid}: {error}") from None
     return True
 
 

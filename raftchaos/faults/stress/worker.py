@@ -9,8 +9,8 @@ The first line on standard input is a JSON object with these keys:
 - `folder`: the directory for the progress file.
 - `cgroup`: the stressor's own cgroup, if it has one.
 - `deadline`: the end of the lease, in seconds of CLOCK_BOOTTIME.
-- `beside` and `groups`: for a pod, a process of the container and the cgroups to join. The worker exits with that
-  process, because it would otherwise keep the cgroups alive.
+- `beside` and `groups`: for a pod, a process of the container and the cgroups to join. The worker exits when that
+  process does, because the worker would otherwise keep the cgroups alive.
 
 Each further line is a later deadline. The worker releases its resources and exits when the deadline passes, its input
 is closed, or the main process dies.
@@ -117,7 +117,7 @@ def main() -> int:
                 cgroups.join_cgroup(str(folder))
             deadline = LeaseDeadline(float(config["deadline"]), container_pid)
         except OSError as error:
-            progress.write(StressorProgress(False, f"it cannot join the container: {error}"))
+            progress.write(StressorProgress(False, f"cannot join the container's cgroups: {error}"))
             return 1
         return run_stressor(stressor, progress, deadline)
 

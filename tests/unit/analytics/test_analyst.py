@@ -70,7 +70,7 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
     with monkeypatch.context() as patch:
         patch.setattr(limits, "ANALYST_SILENCE_TIMEOUT", 3)
         patch.setattr(limits, "ANALYST_EXIT_TIMEOUT", 0.2)
-        with pytest.raises(AnalystUnavailable, match="gone: it was silent for 3 s"):
+        with pytest.raises(AnalystUnavailable, match="gone: the process was silent for 3 s"):
             await analyst.query("metrics")
     assert "total_events" in await metrics(analyst)
     assert analyst.restarts == 1

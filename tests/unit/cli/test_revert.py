@@ -83,7 +83,7 @@ def test_one_that_fails_is_not_taken_for_a_disk_that_hangs(
 def test_folders_without_a_journal_and_damaged_ones(raftchaos: Command, journal: UndoJournal, tmp_path: Path) -> None:
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path / "elsewhere"))
     assert done.code != 0
-    assert "found no undo journal" in done.err
+    assert "there is no undo journal" in done.err
     assert not (tmp_path / "elsewhere").exists()
     (tmp_path / "undo" / "journal").write_bytes(b"something else")
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))

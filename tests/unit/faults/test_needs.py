@@ -102,7 +102,7 @@ def test_a_step_is_found_by_its_place_and_a_broken_one_stops_no_other(monkeypatc
     assert GONE == ["a"]
     assert effects == ({"touched": 1}, {"touched": 0})
     assert "ZeroDivisionError: a defect" in problem
-    assert "knows no undo step 'test.none'" in problem
+    assert "does not know the undo step 'test.none'" in problem
 
 
 def gone_together(steps: list[dict[str, object]]) -> list[dict[str, int] | RevertFailed]:

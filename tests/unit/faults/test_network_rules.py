@@ -273,5 +273,5 @@ def test_a_name_without_a_namespace_is_found_out_before_anything_is_done(
 ) -> None:
     monkeypatch.setattr(netns, "NAMED_NAMESPACES_DIR", str(tmp_path))
     (tmp_path / "stale").touch()  # `ip netns add` of another mount namespace leaves this to be seen
-    with pytest.raises(netns.NamespaceGoneError, match="stale is an empty file"):
+    with pytest.raises(netns.NamespaceGoneError, match="stale appears to this process as an empty file"):
         netns.named_namespace("stale")

@@ -53,5 +53,5 @@ def test_the_change_of_a_fault_is_changed_back(path: str, before: Any, after: An
     ],
 )
 def test_a_note_that_says_anything_else_is_refused(record: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match="delete this ConfigMap"):
+    with pytest.raises(ValueError, match="not hold a valid undo step"):
         parse_undo_step(record)

@@ -191,7 +191,7 @@ async def test_what_is_over_while_it_is_altered_does_not_come_back(
         await bench.own.replace_all(key, STUCK)
     assert bench.proxy.faults == {}
     bench.halted = False
-    with pytest.raises(Refused, match="reverted meanwhile"):
+    with pytest.raises(Refused, match="reverted in the meantime"):
         await bench.own.replace_all(key, STUCK)
 
 
@@ -367,5 +367,5 @@ async def test_a_peer_that_ends_takes_everything_back_and_begins_nothing(bench: 
     key = await bench.put()
     await bench.own.stop()
     assert bench.journal.records()[key].done
-    with pytest.raises(Refused, match="about to end"):
+    with pytest.raises(Refused, match="is shutting down"):
         await bench.put()

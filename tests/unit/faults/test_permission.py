@@ -264,9 +264,9 @@ def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server
     (network,) = blast_radius.host_resolver.split_hosts(["10.1.0.0/16"])[0]
     assert asked(shop) == ""
     for reached in (bank, blast_radius.TargetBlastRadius(addresses=(network,))):
-        assert asked(reached) == "the fault would touch the pod bank/db, which does not allow faults"
+        assert asked(reached) == "the fault would affect the pod bank/db, which does not allow faults"
     assert "does not list on worker" in asked(blast_radius.TargetBlastRadius(pods=frozenset({"0" * 32})))
-    assert asked(shop, spared=("shop",)) == "the fault would touch the pod shop/web-0, which is protected"
+    assert asked(shop, spared=("shop",)) == "the fault would affect the pod shop/web-0, which is protected"
     server.annotations["web-0"] = "disabled"
     for reached in (
         shop,
@@ -321,7 +321,7 @@ def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks
     authorization.authorize_requests(Kubernetes(""), wanted)  # whoever submits it answers for it
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
         authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
-    with pytest.raises(Refused, match="outside the namespace shop"):
+    with pytest.raises(Refused, match="confined to the namespace shop"):
         authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation(within="shop")))
     server.may.add("bank")
     authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))

@@ -125,7 +125,7 @@ async def test_a_revert_that_hangs_is_given_up(stage: Stage, monkeypatch: pytest
     monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.2)
     await stage.inject()
     stage.script("revert", "sleep 600")
-    with pytest.raises(RaftchaosError, match="did not end within"):
+    with pytest.raises(RaftchaosError, match="did not finish within"):
         await stage.fault.revert(KEY, TARGET)
 
 
@@ -143,7 +143,7 @@ async def test_a_revert_whose_output_outlives_it_holds_nobody_up(stage: Stage, m
     pid_file = stage.folder.parent / "pid"
     stage.script("revert", f"setsid sh -c 'echo $$ >{pid_file}; exec sleep 20' & sleep 600")
     began = time.monotonic()
-    with pytest.raises(RaftchaosError, match="did not end within"):
+    with pytest.raises(RaftchaosError, match="did not finish within"):
         await stage.fault.revert(KEY, TARGET)
     assert time.monotonic() - began < 10
     os.kill(int(pid_file.read_text()), signal.SIGKILL)
@@ -167,7 +167,7 @@ def test_a_folder_that_others_could_exchange_is_not_used(stage: Stage) -> None:
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     home = stage.folder.parent
     os.chown(home, 65534, 65534)
-    with pytest.raises(Refused, match="in the place of a folder above"):
+    with pytest.raises(Refused, match="can replace a parent folder"):
         stage.fault.resolve(stage.parameters, NODE)
 
 
@@ -177,7 +177,7 @@ def test_only_what_is_there_by_its_name(stage: Stage, name: str) -> None:
         stage.fault.resolve(stage.fault.decode({"plugin": name}), NODE)
     if name == "other":
         assert isinstance(error.value, NotFound)
-        assert "it has: maintenance-page" in str(error.value)
+        assert "available: maintenance-page" in str(error.value)
 
 
 def test_a_peer_without_a_folder_allows_none(tmp_path: Path) -> None:
@@ -230,7 +230,7 @@ def loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 
 async def test_a_package_brings_its_fault(loaded: dict[str, str], tmp_path: Path) -> None:
     assert list(FAULTS) == sorted(FAULTS)
-    assert "expected a FaultType of the type another_name" in loaded["another_name"]
+    assert "must be a FaultType named another_name" in loaded["another_name"]
     host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path)
     fault = build_fault(host, "flag_file")
     path = tmp_path / "flag"
@@ -255,7 +255,7 @@ def test_a_package_that_is_gone_leaves_its_record_open(tmp_path: Path) -> None:
     with journal.lock(1.0):
         journal.record_open("r", "continuous", [{"do": "plugin:nobody", "fault": 0}])
         left = undo_open_records(journal, "command")
-    assert "no installed package has the fault nobody" in left["r"]
+    assert "fault nobody: no installed package provides it" in left["r"]
     journal.close()
 
 

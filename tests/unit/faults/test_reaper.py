@@ -250,7 +250,7 @@ def test_it_ends_when_main_asks_but_not_while_something_is_open(world: World) ->
     world.open_record()
     assert "reverted" in world.ask(do="stop")["error"]
     assert "still running" in world.ask(do="retire")["error"]
-    assert "found the request" in world.ask(do="dance")["error"]
+    assert "unknown request" in world.ask(do="dance")["error"]
     with world.journal.lock(5):
         world.journal.mark_done(RUN, (), "main")
     os.kill(reaper.pid, signal.SIGTERM)  # the service manager's: it stays as long as main does

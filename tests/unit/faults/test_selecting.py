@@ -71,7 +71,7 @@ def test_the_guard() -> None:
         selector.check_selection([NGINX, JAVA], {11}, "x")
     with pytest.raises(Refused, match="init"):
         selector.check_selection(EVERYBODY, (), "x")
-    with pytest.raises(Refused, match="at most 200"):
+    with pytest.raises(Refused, match="the limit is 200"):
         selector.check_selection([ProcessStatus(pid, 1, "S", "a", ("a",)) for pid in range(300, 501)], (), "x")
 
 
@@ -177,7 +177,7 @@ def test_an_engine_is_asked_with_one_read(engine: str, monkeypatch: pytest.Monke
     groups = {10: f"0::/system.slice/docker-{ID}.scope", 11: "0::/"}
     monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: groups.get(pid))
     assert containers.container_pids("web", [NGINX, JAVA]) == {10}
-    with pytest.raises(NotFound, match="no process of a container db"):
+    with pytest.raises(NotFound, match="the container db has no process"):
         containers.container_pids("db", [NGINX, JAVA])
 
 
@@ -185,7 +185,7 @@ def test_an_id_needs_no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(containers, "ENGINE_SOCKETS", ())
     monkeypatch.setattr(containers, "read_cgroup_file", lambda pid: f"0::/docker/{ID}" if pid == 11 else "0::/")
     assert containers.container_pids(ID[:12], [NGINX, JAVA]) == {11}
-    with pytest.raises(Refused, match="has no Docker or Podman"):
+    with pytest.raises(Refused, match="neither Docker nor Podman"):
         containers.container_pids("web", [NGINX, JAVA])
 
 
@@ -293,7 +293,7 @@ def test_a_pid_file_of_a_user_names_only_what_that_user_may_signal(tmp_path: Pat
     file.write_text(str(os.getpid()))
     assert selector.read_pid_file(str(file)) == os.getpid()
     os.chown(file, 65534, 65534)
-    with pytest.raises(Refused, match="names a process of the user 0, and another user can change it"):
+    with pytest.raises(Refused, match="names a process of the user 0, but another user can modify the file"):
         selector.read_pid_file(str(file))
     with subprocess.Popen(["sleep", "60"], user=65534) as other:
         file.write_text(str(other.pid))

@@ -18,7 +18,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 class DiskSpaceStressor:
     """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
 
-    Other processes may use up the floor, unless `kept` is true. In that case the file shrinks as they write.
+    If `kept` is true, the file shrinks when other processes write, so that `floor` bytes stay free.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -29,14 +29,14 @@ class DiskSpaceStressor:
         self._chunk_bytes = _MAX_CHUNK_BYTES
         self._fd = -1
         self._held_bytes = 0
-        self._promised_bytes = 0
+        self._goal_bytes = 0
         self._peak_bytes = 0
         self._failure_reason = f"{self._floor_bytes} bytes must stay free"
 
     def start(self) -> None:
         """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-        self._promised_bytes = min(
+        self._goal_bytes = min(
             self._target_bytes, filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
         )
         while not self._held_bytes and self.work() == 0:
@@ -77,7 +77,7 @@ class DiskSpaceStressor:
 
     def effect(self) -> dict[str, int]:
         """Return the bytes that could be allocated at the start, and the peak allocation."""
-        return {"asked": self._promised_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+        return {"asked": self._goal_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _shrink(self, size: int) -> None:
         os.ftruncate(self._fd, size)

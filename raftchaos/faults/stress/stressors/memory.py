@@ -20,12 +20,12 @@ _POLL_INTERVAL_SECONDS: Final = 0.1
 class MemoryStressor:
     """A stressor that allocates `bytes` of memory in chunks, as long as `floor` bytes remain available.
 
-    `asked` is the amount that the fault promises to reach. It is only reported.
+    `asked` is the goal that the effect counters report. It does not influence the allocation.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._target_bytes = int(parameters["bytes"])
-        self._promised_bytes = int(parameters["asked"])
+        self._goal_bytes = int(parameters["asked"])
         self._floor_bytes = int(parameters["floor"])
         self._chunks: list[mmap.mmap] = []
         self._held_bytes = 0
@@ -36,7 +36,7 @@ class MemoryStressor:
         """Allocate the first chunk."""
         self.work()
         if not self._held_bytes:
-            raise StressorError(f"no memory can be held: {self._floor_bytes} bytes must stay available")
+            raise StressorError(f"no memory can be allocated: {self._floor_bytes} bytes must stay available")
 
     def work(self) -> float:
         """Allocate or release one chunk. A chunk takes at most half of the headroom, as others need memory too."""
@@ -57,8 +57,8 @@ class MemoryStressor:
             self._release_chunk()
 
     def effect(self) -> dict[str, int]:
-        """Return the promised and the peak amount of memory, in bytes."""
-        return {"asked": self._promised_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+        """Return the goal and the peak amount of memory, in bytes."""
+        return {"asked": self._goal_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _allocate_chunk(self, size: int) -> None:
         chunk = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)

@@ -56,7 +56,7 @@ class ForkedProcesses:
             with contextlib.suppress(ChildProcessError):
                 if os.waitpid(pid, os.WNOHANG)[0]:
                     self._pids.remove(pid)
-                    raise StressorError(f"process {pid} of the load has ended")
+                    raise StressorError(f"the stressor's process {pid} has exited")
 
     def stop(self) -> None:
         """Kill all processes and reap them, so that their resource usage is counted."""
