@@ -30,10 +30,14 @@ def main() -> int:
         "--orphan-seconds",
         type=float,
         default=limits.PROXY_ORPHAN_TIMEOUT,
-        help="exit after this long without a main process",
+        help="seconds without a connected main process after which to exit",
     )
-    parser.add_argument("--reaper-command", default="[]", help="what starts a reaper, as a JSON list")
-    parser.add_argument("--reaper-lock", type=Path, help="the file that a running reaper has locked")
+    parser.add_argument(
+        "--reaper-command",
+        default="[]",
+        help="command that starts the reaper (the watchdog that reverts faults), as a JSON list",
+    )
+    parser.add_argument("--reaper-lock", type=Path, help="lock file that a running reaper holds")
     arguments = parser.parse_args()
     log_buffer = logs.set_up_buffered()
     prepare_process()
@@ -49,7 +53,7 @@ def main() -> int:
 async def serve(arguments: argparse.Namespace, log_buffer: logs.RingBufferHandler) -> None:
     """Run the control server and the data plane.
 
-    They stop on SIGTERM or SIGINT, on a `shutdown` request, or when no main process has been connected for too long.
+    Both stop on SIGTERM or SIGINT, on a `shutdown` request, or when no main process has been connected for too long.
     """
     data_plane = DataPlane(SystemClock())
     server = ControlServer(data_plane, arguments.socket, orphan_timeout=arguments.orphan_seconds, log_buffer=log_buffer)

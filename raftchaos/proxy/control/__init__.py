@@ -18,5 +18,5 @@ In the main process:
 In the proxy process:
 
 - `server` executes requests on the data plane, and exits if no main process connects for too long.
-- `reaper_watchdog` starts a reaper if faults are active and none is running.
+- `reaper_watchdog` restarts the *reaper*, the watchdog that reverts all faults when the main process dies.
 """

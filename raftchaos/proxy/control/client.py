@@ -83,11 +83,11 @@ class ControlChannel:
         async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
             while (body := self._frames.next_frame()) is None:
                 if not await self._read_more():
-                    raise FrameError("the connection ended within a frame")
+                    raise FrameError("the connection was closed in the middle of a frame")
         try:
             message = convert(decode(body), message_type)
         except ValidationError as error:
-            raise FrameError(f"no message: {error}") from None
+            raise FrameError(f"invalid message: {error}") from None
         fds = self._fds
         self._fds = []
         return message, fds
@@ -99,7 +99,7 @@ class ControlChannel:
         self.is_closed = True
         for waiter in self._waiters:
             if not waiter.done():
-                waiter.set_exception(ConnectionError("the connection was closed here"))
+                waiter.set_exception(ConnectionError("the connection was closed locally"))
         self._loop.remove_reader(self._sock)
         self._loop.remove_writer(self._sock)
         close_all(self._fds)
@@ -143,9 +143,9 @@ def close_all(fds: Sequence[int]) -> None:
 class ProxyClient:
     """A connection to the proxy process. Concurrent calls are sent one after the other.
 
-    Every call raises Refused if the process rejects it, or FaultRefused if it rejects a fault. If there is no response
-    within the timeout, the call raises ProxyUnavailable and the connection is closed. The time that a call waits for
-    earlier calls does not count toward its timeout.
+    Every call raises Refused if the process rejects the request, or FaultRefused if the process rejects a fault. If
+    there is no response within the timeout, the call raises ProxyUnavailable and the connection is closed. The time
+    that a call waits for earlier calls does not count toward its timeout.
     """
 
     def __init__(self, channel: ControlChannel, path: Path) -> None:
@@ -171,7 +171,7 @@ class ProxyClient:
                     await asyncio.get_running_loop().sock_connect(sock, name)
         except (OSError, TimeoutError) as error:
             sock.close()
-            raise ProxyUnavailable(f"no proxy process responds at {path}: {error}") from None
+            raise ProxyUnavailable(f"cannot connect to the proxy process at {path}: {error}") from None
         except asyncio.CancelledError:
             sock.close()
             raise
@@ -209,7 +209,7 @@ class ProxyClient:
         *,
         timeout: float = limits.CONTROL_CALL_TIMEOUT,
     ) -> tuple[T, list[int]]:
-        """Send a request with file descriptors. Return the result and the received ones, for the caller to close."""
+        """Send a request with file descriptors. Return the result and the received descriptors, to be closed."""
         try:
             async with self._lock, asyncio.timeout(timeout):
                 response, response_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
@@ -218,7 +218,7 @@ class ProxyClient:
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(
-                f"the proxy process at {self._path} did not serve {operation!r}: {str(error) or type(error).__name__}"
+                f"{operation!r} call to the proxy process at {self._path} failed: {str(error) or type(error).__name__}"
             ) from None
         close_all(response_fds)
         error_class = FaultRefused if operation in ("inject", "set_faults") else Refused
@@ -262,7 +262,7 @@ class ProxyClient:
         return process_info
 
     async def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), if that is later."""
+        """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), unless it already ends later."""
         await self.call("lease", LeaseExtension(end, lease))
 
     async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
@@ -281,11 +281,11 @@ class ProxyClient:
         if len(names) != len(fds):
             close_all(fds)
             self.close()
-            raise ProxyUnavailable(f"{len(fds)} sockets came for {len(names)} proxies")
+            raise ProxyUnavailable(f"received {len(fds)} sockets for {len(names)} proxies")
         return {name: socket.socket(fileno=fd) for name, fd in zip(names, fds, strict=True)}
 
     async def set_faults(self, specs: Sequence[FaultSpec]) -> dict[str, str]:
-        """Make these the only active faults. Return the reason for each refused fault, by key."""
+        """Replace all active faults with `specs`. Return the reason for each refused fault, by key."""
         return await self.call("set_faults", specs, dict[str, str])
 
     async def inject(self, spec: FaultSpec) -> None:
@@ -305,7 +305,7 @@ class ProxyClient:
         return await self.call("effects", None, dict[str, Effects])
 
     async def forget(self, key: str) -> None:
-        """Discard the effect of an ended fault."""
+        """Discard the effect counters of a fault that has ended."""
         await self.call("forget", key)
 
     async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:

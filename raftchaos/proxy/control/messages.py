@@ -19,7 +19,7 @@ from raftchaos.records.record import Record
 class ControlMessage(Record, frozen=True, forbid_unknown_fields=False):
     """The base class of all messages.
 
-    Unknown fields are ignored, because a process of another release must be understood until it is replaced.
+    Unknown fields are ignored, so that processes of different releases can communicate during an upgrade.
     """
 
 
@@ -27,7 +27,7 @@ class ControlRequest(ControlMessage, frozen=True):
     """A request to the proxy process."""
 
     id: int
-    """The number that the response repeats."""
+    """The request ID, which the response repeats."""
     do: str
     """The name of the operation."""
     what: Any = None
@@ -58,7 +58,7 @@ class TrialExchange(ControlMessage, frozen=True):
     deal: Assignment | None
     """The new assignment, or None to keep the current one."""
     at: BootTime
-    """The time at which the main process sent it. The assignment expires relative to this, however late it is read."""
+    """The time at which the main process sent this message. The assignment's lifetime starts then, not on receipt."""
 
 
 class ProcessInfo(ControlMessage, frozen=True):
@@ -74,10 +74,10 @@ class ProcessInfo(ControlMessage, frozen=True):
 
 
 class Telemetry(ControlMessage, frozen=True):
-    """The result of `cells`: traffic statistics and log lines. Each bucket and each line is sent only once."""
+    """The result of the operation `cells`: traffic statistics and log lines. Buckets and lines are sent only once."""
 
     cells: list[bytes]
-    """The encoded traffic buckets of completed seconds, oldest first."""
+    """The encoded traffic buckets (the statistics of one second each), oldest first."""
     dropped: int
     """The number of buckets that were dropped because they were not fetched in time."""
     said: list[tuple[int, str]]

@@ -53,6 +53,6 @@ def call_all(
                 results.append(response["answer"])
     except (OSError, FrameError) as error:
         is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
-        message = f"the proxy process at {path} cannot be queried: {error}"
+        message = f"cannot query the proxy process at {path}: {error}"
         raise ProxyUnavailable(message, details={"gone": is_gone}) from None
     return results

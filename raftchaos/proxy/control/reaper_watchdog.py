@@ -1,7 +1,7 @@
 """Makes sure that a reaper is running while faults are active.
 
-The reaper is the watchdog process that reverts all faults when the main process dies. The main process normally starts
-it. If no process holds the reaper's lock file, the proxy process starts a reaper itself.
+The reaper is the watchdog process that reverts all faults when the main process dies. The reaper is normally started by
+the main process. If no process holds the reaper's lock file, the proxy process starts a reaper itself.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: P
         # The lock is checked in a thread, because relayed traffic must not wait for the disk.
         if reaper is not None or not table.keys() or await asyncio.to_thread(is_reaper_running, lock):
             continue
-        log.warning("no reaper runs while faults are active; one is started")
+        log.warning("faults are active but no reaper is running; starting one")
         try:
             reaper = await asyncio.to_thread(_start_reaper, [*command, "--lease-end", str(table.lease_end)])
         except OSError as error:
-            log.error("the reaper cannot be started: %s", error)
+            log.error("cannot start the reaper: %s", error)
         delay = _RESTART_INTERVAL_SECONDS
 
 

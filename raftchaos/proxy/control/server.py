@@ -1,7 +1,7 @@
 """The control server of the proxy process, which executes the requests that arrive on its Unix socket.
 
 It serves several clients concurrently, each with one request at a time. The process is *orphaned* while no main process
-is connected, and exits if that lasts too long.
+is connected, and exits if it stays orphaned for too long.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class ControlServer:
         log_buffer: logs.RingBufferHandler,
         orphan_timeout: float = limits.PROXY_ORPHAN_TIMEOUT,
     ) -> None:
-        """`log_buffer` holds the log lines of this process until the main process fetches them."""
+        """`log_buffer` holds the log lines of this process until the main process fetches the lines."""
         self._data_plane = data_plane
         self._log_buffer = log_buffer
         self._path = path
@@ -88,7 +88,7 @@ class ControlServer:
                     channel.close()
                 raise _StopServing
         except* _StopServing:
-            log.info("the proxy process ends")
+            log.info("the proxy process is exiting")
         finally:
             listener.close()
             with contextlib.suppress(OSError):
@@ -109,7 +109,7 @@ class ControlServer:
             try:
                 sock, _ = await loop.sock_accept(listener)
             except OSError as error:  # There are too many open files. Retry when some may have been closed.
-                log.warning("a control connection could not be accepted: %s", error)
+                log.warning("cannot accept a control connection: %s", error)
                 self._client_slots.release()
                 await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
                 continue
@@ -127,7 +127,7 @@ class ControlServer:
                 response, fds = await self._handle_request(channel, *received)
                 await channel.send(response, fds, timeout=limits.CONTROL_CALL_TIMEOUT)
         except (OSError, TimeoutError, FrameError) as error:
-            log.warning("a control connection was closed: %s", str(error) or type(error).__name__)
+            log.warning("closing a control connection after an error: %s", str(error) or type(error).__name__)
         finally:
             channel.close()
             self._client_slots.release()
@@ -151,7 +151,7 @@ class ControlServer:
             return ControlResponse(request.id, str(error)), []
         except Exception:  # A bug fails this request, but must not stop the relayed traffic.
             log.exception("the request %r failed", request.do)
-            return ControlResponse(request.id, "the request failed; the proxy's log says why"), []
+            return ControlResponse(request.id, "the request failed; see the proxy's log for details"), []
         finally:
             close_all(fds)
 
@@ -177,7 +177,7 @@ class ControlServer:
 
     async def _do_add_proxy(self, what: ProxySpec, fds: list[int]) -> HandlerResult:
         if len(fds) != 1:
-            raise UsageError(f"{len(fds)} file descriptors came, expected the listening socket")
+            raise UsageError(f"received {len(fds)} file descriptors, expected one (the listening socket)")
         sock = listening_socket(fds[0])
         fds.clear()
         return await self._data_plane.add_proxy(what, sock), []
@@ -234,10 +234,12 @@ class _StopServing(Exception):
 
 
 def listening_socket(fd: int) -> socket.socket:
-    """Take ownership of a descriptor, and return it as a TCP socket that listens, or did so before a fault.
+    """Take ownership of a descriptor, and return it as a listening TCP socket.
+
+    A socket that has stopped listening because of a fault is accepted too.
 
     Raises:
-        UsageError: The descriptor is anything else. It is then closed.
+        UsageError: The descriptor is not such a socket. The descriptor is then closed.
     """
     sock = None
     try:
@@ -289,7 +291,7 @@ def open_control_socket(path: Path) -> socket.socket:
         sock.setblocking(False)
     except OSError as error:
         sock.close()
-        raise HostEnvironmentError(f"the control socket {path} cannot be opened: {error}") from None
+        raise HostEnvironmentError(f"cannot open the control socket {path}: {error}") from None
     except HostEnvironmentError:
         sock.close()
         raise
@@ -299,11 +301,11 @@ def open_control_socket(path: Path) -> socket.socket:
 def _remove_stale_socket(path: Path) -> None:
     if not stat.S_ISSOCK(path.lstat().st_mode):
         raise HostEnvironmentError(f"{path} is not a socket and does not belong to raftchaos; remove it")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
-        probe.settimeout(1.0)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as test_socket:
+        test_socket.settimeout(1.0)
         try:
             with short_socket_path(path) as name:
-                probe.connect(name)
+                test_socket.connect(name)
         except (ConnectionRefusedError, FileNotFoundError):
             path.unlink(missing_ok=True)
         except TimeoutError:

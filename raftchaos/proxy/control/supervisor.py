@@ -71,7 +71,7 @@ class ProxyProcessHandle:
                     command, spawn.inherited_environment(), stdout=log_file, stderr=log_file, start_new_session=True
                 )
         except OSError as error:
-            raise HostEnvironmentError(f"the proxy process cannot be started: {error}") from None
+            raise HostEnvironmentError(f"cannot start the proxy process: {error}") from None
         return cls(popen.pid, popen)
 
     @property
@@ -86,7 +86,7 @@ class ProxyProcessHandle:
     def is_hung(self, previous_ticks: int) -> bool:
         """Return whether the process is making no progress.
 
-        That is the case if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
+        A process is hung if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
         for neither a CPU nor a disk.
         """
         state, ticks = self._read_stat()
@@ -149,8 +149,8 @@ class ProxySupervisor:
     """Implements `raftchaos.core.ports.components.ProxyControl` with a real proxy process.
 
     The process is pinged regularly. One that hangs is killed and replaced. One that is merely busy is left alone,
-    because a restart would break the connections of real clients. The effects that a lost process had reported up to
-    its last ping are kept. `on_ready` is called with the new value whenever `ready` changes.
+    because a restart would break the connections of real clients. When a process is *lost* (it has exited or hangs),
+    the effect counters from its last ping are kept. `on_ready` is called with the new value whenever `ready` changes.
     """
 
     def __init__(
@@ -209,7 +209,7 @@ class ProxySupervisor:
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self, *, shutdown: bool = True) -> None:
-        """Stop supervising, and end the process unless `shutdown` is false. It is then left for adoption."""
+        """Stop supervising. If `shutdown` is true, end the process; otherwise, leave it running for adoption."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -253,14 +253,14 @@ class ProxySupervisor:
         while True:
             if self._client is not None:
                 reason = await self._wait_for_failure()
-                log.warning("the proxy process is gone, another is started: %s", reason)
+                log.warning("restarting the proxy process: %s", reason)
                 backoff.reset()
             await self._discard_process()
             try:
                 await self._start_process()
                 self.restarts += 1
             except RaftchaosError as error:
-                log.error("the proxy process could not be started again: %s", error)
+                log.error("cannot restart the proxy process: %s", error)
                 await asyncio.sleep(backoff.next())
 
     async def _wait_for_failure(self) -> str:
@@ -273,7 +273,7 @@ class ProxySupervisor:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(limits.CONTROL_PING_INTERVAL):
                     await child.wait()
-                return "it has ended"
+                return "the process has exited"
             try:
                 if self._client is None or self._client.is_closed:  # A call has timed out.
                     self._client = await self._connect()
@@ -317,7 +317,9 @@ class ProxySupervisor:
         except (ProxyUnavailable, ProcessLookupError):
             return False
         if hello.version != VERSION:
-            log.info("the proxy process %d is of release %s and is being replaced", self._child.pid, hello.version)
+            log.info(
+                "replacing the proxy process %d, which runs a different release (%s)", self._child.pid, hello.version
+            )
             self._inherited_sockets = dict(await client.take_sockets())
             await client.shutdown()
             client.close()
@@ -325,7 +327,7 @@ class ProxySupervisor:
             self._child = None
             await child.wait_or_kill(limits.CONTROL_CALL_TIMEOUT)
             return False
-        log.info("the proxy process %d outlived its main process and continues under this one", self._child.pid)
+        log.info("adopted the proxy process %d, which outlived the previous main process", self._child.pid)
         self._current_effects = await client.effects()
         await client.set_faults(())  # Its faults belong to the previous main process.
         self._set_client(client)
@@ -354,7 +356,7 @@ class ProxySupervisor:
                     await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
         except TimeoutError:
             raise ProxyUnavailable(f"the proxy process did not respond within {_START_TIMEOUT_SECONDS:g} s") from None
-        raise ProxyUnavailable(f"the proxy process ended at once; {self._log_path or 'its log'} says why")
+        raise ProxyUnavailable(f"the proxy process exited during startup; see {self._log_path or 'its log'}")
 
     async def _connect(self) -> ProxyClient:
         client = await ProxyClient.connect(self._socket_path)
@@ -381,13 +383,13 @@ class ProxySupervisor:
 
     def _require_client(self) -> ProxyClient:
         if self._client is None:
-            raise ProxyUnavailable("the proxy process is being started again")
+            raise ProxyUnavailable("the proxy process is restarting")
         return self._client
 
     # ---- Leases
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease without waiting for the process. A process without faults is not woken for this."""
+        """Extend a lease without waiting for the process. The extension is sent only if there are faults."""
         self._drop_expired_faults()
         if end > self._lease_ends[lease]:
             self._lease_ends[lease] = end
@@ -438,14 +440,14 @@ class ProxySupervisor:
             self._injections_in_flight -= 1
         self._desired_faults[wanted.key] = spec
         if self._client is not client:  # The process was lost after it had responded.
-            raise ProxyUnavailable("the proxy process ended during the injection")
+            raise ProxyUnavailable("the proxy process exited while injecting the fault")
 
     async def revert(self, key: str) -> Effects:
         """Revert a fault, remove it from the desired state, and return its effect. Idempotent.
 
         Raises:
-            ProxyUnavailable: A process is running but does not respond. A lost process has no faults, so that is not an
-                error.
+            ProxyUnavailable: A process is running but does not respond. If the process has exited, its faults are gone,
+                and no error is raised.
         """
         self._desired_faults.pop(key, None)
         effect: Effects = {}
@@ -458,7 +460,7 @@ class ProxySupervisor:
                 elif self._child is not None and self._child.is_alive:
                     raise ProxyUnavailable("the proxy process does not respond; it is being killed")
         except TimeoutError:
-            raise ProxyUnavailable("the proxy process is being started again") from None
+            raise ProxyUnavailable("the proxy process is restarting") from None
         except ProxyUnavailable:
             if self._child is not None and self._child.is_alive:
                 raise
@@ -466,7 +468,7 @@ class ProxySupervisor:
         return merge_effects([self._lost_process_effects.get(key, {}), effect or self._current_effects.get(key, {})])
 
     async def _revert_batched(self, client: ProxyClient, key: str) -> Effects:
-        """Revert a fault in one call with all others that were requested while the previous call was in progress."""
+        """Revert a fault. Reverts that are requested while a call is in progress are batched into the next call."""
         self._pending_reverts[key] = None
         async with self._revert_lock:
             if key in self._pending_reverts:
@@ -537,11 +539,11 @@ class ProxySupervisor:
         return {**await self._require_client().take_sockets(), **inherited}
 
     async def proxies(self) -> dict[str, ProxySpec]:
-        """Return the proxies that the process is running. After an adoption, the previous main process created them."""
+        """Return the proxies that the process is running, including any that the previous main process created."""
         return {spec.name: spec for spec in (await self._require_client().hello()).proxies}
 
     async def stats(self) -> dict[str, ProxyStatistics]:
-        """Return the traffic counters of each proxy by name, or nothing while there is no process."""
+        """Return the traffic counters of each proxy by name, or an empty dictionary while there is no process."""
         return {} if self._client is None else await self._client.stats()
 
     def take_buckets(self) -> list[bytes]:

@@ -13,7 +13,7 @@ UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opp
 - `toxic_chain` attaches and detaches the toxics of one connection.
 - `pipeline` passes bytes through the shaping toxics, each of which has a queue from `delay_queue`.
 - `matcher` implements the parameters `match` and `sample`.
-- `kubelet_detector` recognizes Kubernetes health probes, which faults may spare.
+- `kubelet_detector` recognizes Kubernetes health probes, which can be exempt from faults.
 - `hash_random` provides reproducible random numbers.
 - `lru` is a bounded table for the state that a fault keeps per client.
 """

@@ -68,8 +68,8 @@ class DelayQueue:
     def is_full(self, limit: int) -> bool:
         """Return whether reading should pause.
 
-        That is the case if this queue holds more than `limit` bytes, or if it holds more than
-        `limits.PROXY_BUFFER_BYTES` while the budget of the process is exhausted.
+        Reading pauses if this queue holds more than `limit` bytes, or if it holds more than `limits.PROXY_BUFFER_BYTES`
+        while the budget of the process is exhausted.
         """
         if self.queued_bytes <= min(limit, limits.PROXY_BUFFER_BYTES):
             return False

@@ -4,9 +4,9 @@ The engine combines three parts. The *toxic chain* knows which faults apply to t
 messages and calls the toxics that act on them, or delegates to the filter of another protocol. The *pipeline* delays
 the resulting bytes and handles half-closes and backpressure.
 
-While no fault is active, the engine is *passive*: the caller forwards bytes unchanged and only shows them to `track`. A
-fault that is injected in the middle of a keep-alive connection then still knows where the next request starts and which
-responses are outstanding. Otherwise, all data goes through `on_data`.
+While no fault is active, the engine is *passive*: the caller forwards bytes unchanged and only passes them to `track`
+for parsing. A fault that is injected in the middle of a keep-alive connection then still knows where the next request
+starts and which responses are outstanding. While the engine is not passive, all data goes through `on_data`.
 
 UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. A connection is *opaque* if its
 protocol is not parsed. An *exchange* is a request with its response.
@@ -51,8 +51,8 @@ class Engine:
         self._pipeline = Pipeline(budget)
         self._http_filter = Http1Filter(stats, self._pipeline, self._update_passive)
         self._chain = ToxicChain(self._http_filter)
-        self._client_gave_up = False  # The client half-closed, and not simply as the end of its request.
-        self._linger_until = NEVER  # While closing, the client has until then to close first.
+        self._client_gave_up = False  # The client half-closed, other than right after sending a request.
+        self._linger_until = NEVER  # When closing, wait until this time for the client to close first.
         self._wake_at = NEVER  # This is the time of the last Wake command.
         self.is_ended = False
         self.supports_half_close = True
@@ -143,7 +143,7 @@ class Engine:
         """Handle a broken connection at the source of `direction`.
 
         If the client's side broke, both sockets are reset at once. If the service's side broke, the client first
-        receives the pending data, and its connection then ends as `close_mode` says. Pass CLOSE if the service was
+        receives the pending data, and its connection then ends according to `close_mode`. Pass CLOSE if the service was
         never reached.
         """
         out: list[Command] = []
@@ -174,7 +174,7 @@ class Engine:
             timer.abandon_request(orderly=orderly)
 
     def on_wake(self, now: float) -> list[Command]:
-        """Handle the time requested by the last `Wake`. Early or repeated calls are harmless."""
+        """Handle the timer that the last `Wake` command requested. Early or repeated calls are harmless."""
         out: list[Command] = []
         self._wake_at = NEVER
         if now >= self._chain.silence_deadline:
@@ -192,7 +192,7 @@ class Engine:
         return out
 
     def add_protocol_note(self, protocol: str, counter: str) -> None:
-        """Make current and future faults of `protocol` count this connection under the effect `counter`."""
+        """Make current and future faults of `protocol` count this connection in the effect counter `counter`."""
         self._http_filter.add_protocol_note(protocol, counter)
 
     def poll_unanswered(self, now: float) -> float:
@@ -370,7 +370,7 @@ class Engine:
                 return
 
     def _poll_toxics(self, now: float, out: list[Command]) -> None:
-        """Wake the toxics that are due, and close the connection if one of them requests it."""
+        """Wake the toxics that are due, and close the connection if a toxic asks for that."""
         for toxic in self._chain.closing_toxics:
             if toxic.wake_at <= now:
                 toxic.on_wake(now)
@@ -380,7 +380,7 @@ class Engine:
         self._close(self._pipeline.close_mode, out)
 
     def _apply_close_request(self, toxic: Toxic, now: float, out: list[Command]) -> None:
-        """Cut the streams or close the connection if the toxic requests it."""
+        """Apply the toxic's `cut_mode` and `close_mode`, if they are set."""
         if toxic.cut_mode is not None:
             cut_mode = toxic.cut_mode
             toxic.cut_mode = None
@@ -412,7 +412,7 @@ class Engine:
             out.append(Wake(earliest))
 
     def _finish_if_drained(self, now: float, out: list[Command]) -> bool:
-        """Finish the connection if the end of a direction allows it, and return whether it has ended."""
+        """Close or reset the connection once the required EOFs have been sent. Return whether it has ended."""
         pipeline = self._pipeline
         if pipeline.resets_client and pipeline.eof_sent[DOWNSTREAM]:
             self._finish(Reset(), out)

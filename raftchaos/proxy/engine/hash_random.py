@@ -1,8 +1,8 @@
-"""Reproducible random numbers, computed as hashes of a seed and a position.
+"""Reproducible random numbers, computed as hashes of a seed and a decision ID.
 
 This is counter-based random number generation. There is no shared generator, so a decision about one connection or
-request does not depend on how others were interleaved with it. A *position* is any tuple that identifies a decision,
-such as the numbers of a connection and of a request on it.
+request does not depend on how others were interleaved with it. A *decision ID* is any tuple that identifies one random
+decision, such as (connection number, request number).
 
 `ByteCorruptor` uses these numbers to corrupt a stream reproducibly.
 """
@@ -17,19 +17,19 @@ _BATCH = struct.Struct("256I")  # `RandomSequence` takes this many 32-bit words 
 _MAX_GAP_BYTES = 1e18  # This distance is longer than any real stream.
 
 
-def draw(seed: int, *position: int | str) -> float:
-    """Return a uniform number in [0, 1) that depends only on the seed and the position."""
-    key = ":".join(map(str, (seed, *position))).encode()
+def draw(seed: int, *decision_id: int | str) -> float:
+    """Return a uniform number in [0, 1) that depends only on the seed and the decision ID."""
+    key = ":".join(map(str, (seed, *decision_id))).encode()
     return int.from_bytes(hashlib.blake2b(key, digest_size=7).digest(), "big") / (1 << 56)
 
 
 class RandomSequence:
-    """A cheap sequence of uniform numbers in [0, 1) that depends only on the seed and the position."""
+    """A cheap sequence of uniform numbers in [0, 1) that depends only on the seed and the decision ID."""
 
     __slots__ = ("_batch_number", "_key", "_unused_words")
 
-    def __init__(self, seed: int, *position: int | str) -> None:
-        self._key = ":".join(map(str, (seed, *position))).encode()
+    def __init__(self, seed: int, *decision_id: int | str) -> None:
+        self._key = ":".join(map(str, (seed, *decision_id))).encode()
         self._batch_number = 0
         self._unused_words: list[int] = []
 
@@ -51,10 +51,10 @@ class ByteCorruptor:
 
     __slots__ = ("_flips_bits", "_gap", "_log_intact_probability", "_numbers")
 
-    def __init__(self, rate: float, mode: str, seed: int, *position: int | str) -> None:
+    def __init__(self, rate: float, mode: str, seed: int, *decision_id: int | str) -> None:
         self._flips_bits = mode == "bitFlips"
         self._log_intact_probability = math.log1p(-rate) if rate < 1 else -math.inf
-        self._numbers = RandomSequence(seed, *position)
+        self._numbers = RandomSequence(seed, *decision_id)
         self._gap = self._draw_gap()
 
     def _draw_gap(self) -> float:
@@ -69,16 +69,16 @@ class ByteCorruptor:
     def apply(self, data: bytes) -> tuple[bytes, int]:
         """Corrupt the next part of the stream, and return it with the number of changed bytes."""
         size = len(data)
-        position = self._gap
-        if position >= size:
-            self._gap = position - size
+        offset = self._gap
+        if offset >= size:
+            self._gap = offset - size
             return data, 0
         corrupted = bytearray(data)
         count = 0
-        while position < size:
+        while offset < size:
             uniform = self._numbers.next()
-            corrupted[int(position)] ^= 1 << int(uniform * 8) if self._flips_bits else 1 + int(uniform * 255)
+            corrupted[int(offset)] ^= 1 << int(uniform * 8) if self._flips_bits else 1 + int(uniform * 255)
             count += 1
-            position += 1 + self._draw_gap()
-        self._gap = position - size
+            offset += 1 + self._draw_gap()
+        self._gap = offset - size
         return bytes(corrupted), count

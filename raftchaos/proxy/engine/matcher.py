@@ -49,7 +49,7 @@ class Matcher:
         self._statuses = {status for status in statuses if isinstance(status, int)}
         self._status_classes = {int(status[0]) for status in statuses if isinstance(status, str)}
         self._predicates: list[RequestPredicate] = []
-        if not isinstance(spec, StatementMatch):  # Its `query` is a database query, not an HTTP query string.
+        if not isinstance(spec, StatementMatch):  # There, `query` is a database query, not an HTTP query string.
             for field_name, make_predicate in _PREDICATE_FACTORIES.items():
                 field_value = getattr(spec, field_name, None)
                 if field_value is not None:
@@ -175,17 +175,17 @@ def trace_id(head: RequestHead) -> str | None:
 
 
 class ClientKey:
-    """The identifier of a client: `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
+    """The way to identify clients: by `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
 
     def __init__(self, by: str) -> None:
         self.kind, _, self._name = by.partition(":")
 
-    def extract(self, client: str, position: int, head: RequestHead | None = None) -> str | None:
-        """Return the key of a connection or request, or None if it has none."""
+    def extract(self, client: str, connection_number: int, head: RequestHead | None = None) -> str | None:
+        """Return the value that identifies the client of a connection or request, or None if that value is missing."""
         if self.kind == "clientAddress":
             return str(_parse_ip_address(client) or client)
         if self.kind == "connection":
-            return f"#{position}"
+            return f"#{connection_number}"
         if head is None:
             return None
         if self.kind == "trace":
@@ -206,7 +206,7 @@ class ClientSampler:
         # seed does not select the same users every time.
         self._seed = 0 if self.key.kind == "trace" else seed
 
-    def contains(self, client: str, position: int, head: RequestHead | None = None) -> bool:
+    def contains(self, client: str, connection_number: int, head: RequestHead | None = None) -> bool:
         """Return whether a connection or request is in the sample."""
-        key = self.key.extract(client, position, head)
+        key = self.key.extract(client, connection_number, head)
         return key is not None and draw(self._seed, "sample", key) < self._fraction

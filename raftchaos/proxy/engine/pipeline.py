@@ -63,7 +63,7 @@ class Pipeline:
         self.input_ended = [False, False]
         """Whether a direction accepts no more data. Queued data is still sent."""
         self.resets_client = False
-        """Whether the client's connection is reset, like the service's, once its queued data has been sent."""
+        """Whether the client's connection ends with a reset once the data queued for the client has been sent."""
         self.eof_sent = [False, False]
         """Whether the end of a direction has left the pipeline."""
         self.close_mode: CloseMode | None = None
@@ -190,7 +190,7 @@ class Pipeline:
         now: float,
         out: list[Command],
     ) -> None:
-        """Pass data, or an EOF, through the stages from `index` on. It left the previous stage at time `at`."""
+        """Pass data, or an EOF, through the stages from `index` on. `at` is when it left the previous stage."""
         if not data:
             self._feed_eof(index, direction, at, now, out)
             return
@@ -215,7 +215,7 @@ class Pipeline:
             self._send(direction, data, now, out)
 
     def _feed_eof(self, index: int, direction: int, at: float, now: float, out: list[Command]) -> None:
-        """Pass the end of a direction through the stages from `index` on. Each stage accepts only one end."""
+        """Pass the end of a direction through the stages from `index` on. Each stage accepts only one EOF."""
         for stage in self._stages[direction][index:]:
             if stage.saw_eof:
                 return
@@ -234,10 +234,10 @@ class Pipeline:
             out.append(Shutdown(direction))
 
     def cut(self, toxic: Toxic, close_mode: CloseMode, now: float, out: list[Command]) -> None:
-        """End the streams at the stages of `toxic`, and discard the data that they hold.
+        """End the streams at the stages of `toxic`, and discard the data that those stages hold.
 
-        Later stages receive the end after the data that the toxic has let through. When the end leaves the pipeline,
-        the connection closes as `close_mode` says.
+        Later stages receive an EOF after the data that the toxic has let through. When the EOF leaves the pipeline, the
+        connection closes according to `close_mode`.
         """
         for direction in DIRECTIONS:
             stages = self._stages[direction]

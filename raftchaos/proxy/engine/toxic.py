@@ -3,9 +3,9 @@
 A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The toxic
 holds the state of the fault on that connection, and the engine calls its hooks as traffic passes.
 
-Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Random decisions are
-hashes of the run's seed and of the *position* of the connection (and of the request or burst on it), counted from the
-injection. The same seed therefore selects the same connections and requests.
+Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Connections are
+numbered from the moment of injection, and so are the requests on each connection. Random decisions are hashes of these
+numbers and the run's seed. The same seed therefore selects the same connections and requests.
 """
 
 from __future__ import annotations
@@ -71,14 +71,17 @@ class FaultResponse(NamedTuple):
 
 
 class EffectCounters:
-    """The counters of what a fault has done. Every fault has `touched`, the amount that it actually changed."""
+    """The named counters of what a fault has done, together called its *effect*.
+
+    Every fault has the counter `touched`: the number of connections, requests or bytes that it actually affected.
+    """
 
     __slots__ = ("_counts", "connections_seen", "delays")
 
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.connections_seen = 0
-        """The number of connections. It is reported only if all counters are 0, to show that there was traffic."""
+        """The number of connections seen. It is reported only if all counters are 0, to show that there was traffic."""
         self.delays = LogHistogram()
         """The injected delays in milliseconds. The fault table replaces this with a histogram that all faults share."""
 
@@ -96,7 +99,7 @@ class EffectCounters:
         self._counts[name] += amount
 
     def touch(self, name: str, amount: float = 1) -> None:
-        """Add `amount` to a counter and to `touched`. Use this for the things that the fault changes."""
+        """Add `amount` to a counter and to `touched`. Use this for traffic that the fault has affected."""
         self._counts["touched"] += amount
         self._counts[name] += amount
 
@@ -140,10 +143,11 @@ class Toxic:
         self.cut_mode: CloseMode | None = None
         """Any hook of a shaping toxic may set this to end the streams at the toxic's own stage of the pipeline.
 
-        Later stages delay that end like any other. When it leaves the pipeline, the connection ends in this mode.
+        Later stages delay the resulting EOF as usual. When the EOF leaves the pipeline, the connection ends in this
+        mode.
         """
         self.is_reverted = False
-        """Whether the fault was reverted. A message whose edit has begun is still finished, but no longer damaged."""
+        """Whether the fault was reverted. An edit in progress still completes, but stops damaging the message."""
 
     @property
     def acts_on_bytes_only(self) -> bool:
@@ -173,10 +177,10 @@ class Toxic:
     def on_upgrade(self, exchange: Exchange) -> None:
         """Handle the request that upgraded the connection to a WebSocket. Called once, if `acts_on_frames` is set."""
 
-    def on_frame(self, direction: int, piece: FrameSlice, between: tuple[bool, bool]) -> DirectedChunks:
+    def on_frame(self, direction: int, piece: FrameSlice, at_frame_boundary: tuple[bool, bool]) -> DirectedChunks:
         """Return the data to send in place of a piece of a WebSocket frame.
 
-        `between` says for each direction whether the stream is between two frames, so that another may be inserted.
+        `at_frame_boundary` says for each direction whether a frame may be inserted at this point.
         """
         return [(direction, piece.data)]
 
@@ -192,9 +196,9 @@ class Toxic:
         return None
 
     def amend(self, request: Any) -> Any:
-        """Keep the answer to a query about the server's state consistent with the errors that `refuse` returns.
+        """Override the answer to a status query, such as Redis' INFO, to match the errors that `refuse` returns.
 
-        Return None if the true answer is consistent. Otherwise, return the data from which the protocol filter builds a
+        Return None to keep the server's real answer. Otherwise, return the data from which the protocol filter builds a
         different answer.
         """
         return None
@@ -203,19 +207,19 @@ class Toxic:
     def is_dropping_message(self) -> bool:
         """Whether the toxic is partway through dropping a WebSocket message.
 
-        If so, it receives the rest of that message even after its fault was reverted.
+        If so, the toxic receives the rest of the message even after its fault was reverted.
         """
         return False
 
     def on_not_http(self, kind: str, count: int = 1) -> None:
         """Handle traffic that an HTTP toxic cannot affect.
 
-        This is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a message
-        whose end is ambiguous. `kind` is the name of the effect counter that gives the reason.
+        Such traffic is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a
+        message whose end is ambiguous. `kind` is the name of the effect counter that gives the reason.
         """
 
     def shapes(self, direction: int) -> bool:
-        """Return whether data in this direction passes through `shape`. The result must never change."""
+        """Return whether data in this direction passes through `shape`. The result must not change over time."""
         return False
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
@@ -231,17 +235,17 @@ class Toxic:
         return limits.MAX_DELAYED_BYTES
 
     def end_due_at(self, direction: int, at: float) -> float:
-        """Return when to forward the end of a shaped direction, which arrived at time `at` after all its data."""
+        """Return the time at which to forward the EOF of a shaped direction, given that the EOF arrived at `at`."""
         return at
 
     def on_end_queued(self, direction: int, queue: DelayQueue) -> None:
         """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
 
     def take_over_from(self, predecessor: Toxic) -> None:
-        """Take over the state of the toxic that this one replaces because the fault has new parameters."""
+        """Copy the state of the previous toxic after the fault's parameters have changed."""
 
     def on_wake(self, now: float) -> None:
-        """Handle the arrival of `wake_at`. The toxic must set `wake_at` again."""
+        """Handle the timer `wake_at`. The toxic must set `wake_at` again."""
 
     def on_close(self) -> None:
         """Handle the removal of the toxic, because the connection has closed or the fault is no longer active."""
@@ -258,7 +262,7 @@ class TrafficFault(ABC):
     event_type: ClassVar[str] = "fault"
     """The event type under which the traffic statistics count the fault's actions."""
     event_counter: ClassVar[str] = "touched"
-    """The effect counter that gives the number of those events."""
+    """The effect counter that holds the number of events of `event_type`."""
     spared_probes: Sequence[KubeletProbe] = ()
     """The kubelet probes that the fault must not affect."""
 
@@ -271,19 +275,19 @@ class TrafficFault(ABC):
         """Create the fault from parameters that are named as in documents.
 
         Raises:
-            ValueError: The parameters are invalid. They were validated earlier, so this indicates a bug or a sender of
-                another release.
+            ValueError: The parameters are invalid. They were validated earlier, so this indicates a bug or a main
+                process that runs a different release.
         """
         return cls(convert(parameters, proxy_fault_type(cls.type).parameters), seed)
 
     def __init__(self, parameters: ProxyParameters, seed: int) -> None:
         self.seed = seed
         self.effect = EffectCounters()
-        self._next_position = 0
+        self._next_connection_number = 0
         self.pulse = parameters.pulse
         self.probability = parameters.probability
         self.order = parameters.order
-        """The fault's position among the faults of the proxy. A fault that replaces it has the same order.
+        """The sort key among the faults of the proxy. A replacement for this fault has the same order.
 
         Faults with order 0 come first, in the order of their injection.
         """
@@ -310,8 +314,8 @@ class TrafficFault(ABC):
 
     def attach(self, client: ClientInfo, now: float) -> Toxic | None:
         """Return the toxic for a connection, or None if it is not selected. Connections are attached oldest first."""
-        position = self._next_position
-        self._next_position += 1
+        connection_number = self._next_connection_number
+        self._next_connection_number += 1
         self.effect.connections_seen += 1
         if not self.match.matches_connection(client.address, client.host):
             self.count_unmatched()
@@ -319,56 +323,59 @@ class TrafficFault(ABC):
         if self.probability == 0:
             self.count_passed()
             return None
-        return self.create_toxic(position, client, now)
+        return self.create_toxic(connection_number, client, now)
 
     @abstractmethod
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        """Return the toxic for a matching connection, or None. `position` counts connections since the injection."""
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        """Return the toxic for a matching connection, or None. Connections are numbered from 0 at the injection."""
 
-    def selects_connection(self, position: int, client: ClientInfo) -> bool:
-        """Return whether the sample and the probability select this connection, and count it if they do not."""
+    def selects_connection(self, connection_number: int, client: ClientInfo) -> bool:
+        """Return whether `sample` and `probability` select this connection. An unselected one is counted."""
         if self.sample is not None:
-            sampled = self.sample.contains(client.address, position)
+            sampled = self.sample.contains(client.address, connection_number)
             if client.sampled is not None:
                 client.sampled[self] = sampled
             if not sampled:
                 self.effect.add("control")
                 return False
-        return self.is_hit(position) or self.count_passed()
+        return self.is_hit(connection_number) or self.count_passed()
 
     def selects_request(
-        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+        self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
-        """Return whether the matcher, the sample and the probability select a request, and count it if they do not.
+        """Return whether `match`, `sample` and `probability` all select a request.
 
-        `position` is the position of the connection, and `request_number` that of the request on it.
+        An unselected request is counted as `unmatched`, `control` or `passed`, respectively.
         """
         if not self.match.matches_request(exchange.head):
             return self.count_unmatched()
-        return self.samples_request(position, client, exchange) and (
-            self.is_hit(position, request_number) or self.count_passed()
+        return self.samples_request(connection_number, client, exchange) and (
+            self.is_hit(connection_number, request_number) or self.count_passed()
         )
 
-    def samples_request(self, position: int, client: ClientInfo, exchange: Exchange | Http2Stream) -> bool:
+    def samples_request(self, connection_number: int, client: ClientInfo, exchange: Exchange | Http2Stream) -> bool:
         """Return whether the request is in the sample. If not, count it in the control group."""
         if self.sample is None:
             return True
-        sampled = self.sample.contains(client.address, position, exchange.head)
+        sampled = self.sample.contains(client.address, connection_number, exchange.head)
         exchange.sampled = sampled or bool(exchange.sampled)
         if not sampled:
             self.effect.add("control")
         return sampled
 
     def count_passed(self) -> bool:
-        """Count a connection or request that the probability did not select, and return False."""
+        """Count a connection or request that `probability` did not select.
+
+        The result is always False, meaning "not selected", so that a predicate can end with this call.
+        """
         self.effect.add("passed")
         return False
 
     def count_unmatched(self) -> bool:
-        """Count a connection or request that does not match, and return False."""
+        """Count a connection or request that does not match. Like `count_passed`, this always returns False."""
         self.effect.add("unmatched")
         return False
 
-    def is_hit(self, *position: int | str) -> bool:
-        """Return whether the fault's probability selects this position."""
-        return self.probability == 1 or (self.probability > 0 and draw(self.seed, *position) < self.probability)
+    def is_hit(self, *decision_id: int | str) -> bool:
+        """Return True with the fault's probability. The same decision ID always gives the same result."""
+        return self.probability == 1 or (self.probability > 0 and draw(self.seed, *decision_id) < self.probability)

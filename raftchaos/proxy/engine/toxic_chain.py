@@ -2,8 +2,9 @@
 
 A *toxic* is the state and behavior of one fault on one connection.
 
-Two kinds of fault are attached late. A fault that spares kubelet probes waits until the connection is known to come
-from a real client. A fault that matches on the host waits until the client has sent its TLS server name (SNI).
+Two kinds of fault are attached late. A fault that exempts the kubelet's health probes waits until the connection is
+known to come from a real client. A fault that matches on the host waits until the client has sent its TLS server name
+(SNI).
 """
 
 from __future__ import annotations
@@ -57,8 +58,7 @@ class ToxicChain:
         self.silence_deadline = NEVER
         """The time at which a connection that is still silent counts as a real client's."""
         self.is_real_client = True
-        """Whether the connection comes from a real client. While this is false, faults that spare probes are left out.
-        """
+        """Whether the connection comes from a real client. If false, faults that exempt probes are not attached."""
         self.awaits_server_name = False
         """Whether a fault is waiting for the client's TLS server name."""
 

@@ -1,8 +1,8 @@
 """Writes, reads and removes the trial token in a request header, by default W3C `baggage`.
 
 During a search for weak spots, the *entry* (the proxy in front of the service) adds a trial token to a request, to tell
-the proxies behind it which faults to inject into that request. The token travels as one *member* of a header that the
-services propagate, next to whatever else that header carries.
+the proxies further along the call chain which faults to inject into that request. The token travels as one *member* of
+a header that the services propagate, next to whatever else that header carries.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LIST_HEADERS: Final = ("baggage", "tracestate", "correlation-context")
 _LINE_FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
 _MAX_PERCENT_DECODINGS: Final = 4
-"""Each service on the way may decode a header once and pass it on decoded."""
+"""The number of nested percent-encodings to check, because each service on the way may remove one of them."""
 _TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
 """Groups: the tag, the checksum, the payload, and within the payload the trial number and the fault indexes."""
 
@@ -35,7 +35,7 @@ class TrialHeaderCodec:
 
     A token is `<tag><checksum>.<trial number>.<faults>`, where the tag identifies the task. In a list header it is the
     member `raftchaos=TOKEN`. Any other header is opaque text, which some services propagate only if it consists of
-    letters, digits, `-` and `_`. There, `-raftchaos_TOKEN` is appended, with `_` in place of the dots.
+    letters, digits, `-` and `_`. To such a header, `-raftchaos_TOKEN` is appended, with `_` in place of the dots.
     """
 
     def __init__(self, header: str, seed: int) -> None:

@@ -1,7 +1,8 @@
 """Builds the proxy faults that implement a *candidate*, which is one kind of fault that a search may inject.
 
-A candidate becomes one ordinary fault for each protocol that its proxy may carry. It applies either to the requests
-whose trial token names it, or, as a *global fault*, to all traffic.
+A candidate becomes one ordinary fault for each protocol that its proxy may carry. The candidate applies either to the
+requests whose *trial token* (a header value that lists candidates) names it, or to all traffic. In the second case it
+is called a *global fault*, and has the flag `everybody`.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, Tim
 from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
 
 _HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
-"""The prefixes of the counters that `on_not_http` receives for traffic that is HTTP after all, and is not reset."""
+"""The prefixes of the counters that `on_not_http` receives for variants of HTTP. Such traffic is not reset."""
 
 
 class CandidateEffect(EffectCounters, ExchangeObserver):
@@ -106,7 +107,7 @@ def _build(fault: CandidateFault, seed: int) -> TrafficFault:
 class _ResetNonHttp(TrafficFault):
     """Resets the connections of protocols other than HTTP, as their equivalent of an HTTP error."""
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
         return _ResetNonHttpToxic(self)
 
 

@@ -1,7 +1,7 @@
 """Classifies a response as served, failed or suspicious, from its status and the start of its body.
 
 A *suspicious* response resembles an error that the experiment does not define as a failure. The search compares such
-responses with those to requests without faults.
+responses with the responses to fault-free requests.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def classify_response(response: bytes, *, status: int, chunked: bool, error_text
         searched_text = _redirect_target(response, status) + (_gunzip(body) if body.startswith(_GZIP_MAGIC) else body)
         if any(text in searched_text for text in error_texts):
             return ResponseClass.FAILED
-    # A redirect or a 4xx status may be correct. The search finds out whether it occurs only with a fault.
+    # A redirect or a 4xx status may be correct. The search checks whether it occurs only with a fault.
     suspicious = status != _NOT_MODIFIED and (status >= 300 or _MATCH_ERROR_BODY(body))
     return ResponseClass.LOOKS_WRONG if suspicious else ResponseClass.SERVED
 

@@ -2,7 +2,7 @@
 
 The entry attaches a *trial token* to some requests, the *participants*. The token names the faults that the other
 proxies inject into that request. The entry reports the outcome of each participant, and counts all other requests by
-endpoint. It removes tokens that come from outside, and never selects a health check.
+endpoint. The entry also removes tokens that come from outside, and never selects a health check.
 
 `ParticipantSelector` chooses the requests that get a token. The leader sends the tokens in an *assignment*, and the
 selector enforces the experiment's limits, whatever an assignment asks for.
@@ -43,7 +43,7 @@ from raftchaos.proxy.stats.counters import endpoint_of, is_failure
 from raftchaos.records.record import MAX_INT64
 
 _MAX_BURST: Final = 2
-"""The number of participants that can be saved up during a time without any."""
+"""The burst size of the shared token bucket: the credit, in participants, that can accumulate while idle."""
 _MAX_ENDPOINT_CREDIT: Final = 2.0
 """The credit, in participants, that one endpoint can save up."""
 _MAX_REMEMBERED_ENDPOINTS: Final = 1_000
@@ -59,14 +59,15 @@ _FIND_HEALTH_CHECK_HEADER: Final = re.compile(
     % PROBE_HEADER.lower().encode(),
     re.I,
 ).search
-"""Finds the headers of probes and health checks. Failing those would distort a verdict, or get a server restarted or
-taken out of service.
+"""Finds the headers of probes and health checks.
+
+Failing such requests would distort a verdict, or get a server restarted or taken out of service.
 """
 _GRPC_HEALTH: Final = b"/grpc.health."
 
 
 class _EndpointBucket:
-    """An endpoint's credit toward its next participant. It outlasts assignments, since a rare endpoint needs many."""
+    """An endpoint's credit toward its next participant. It is kept across assignments, for rare endpoints."""
 
     __slots__ = ("credit", "queue_position", "required_credit", "share", "tokens")
 
@@ -74,7 +75,7 @@ class _EndpointBucket:
         self.share = 0.0
         self.tokens: deque[TrialToken] = deque()
         self.credit = 0.0
-        """The participants that the endpoint's requests have earned and that it has not had yet."""
+        """The unspent credit that the endpoint's requests have earned. One participant costs 1."""
         self.required_credit = 0.0
         """The randomized credit at which the next participant is due, or 0 if it has not been chosen yet."""
         self.queue_position = 0.0
@@ -99,7 +100,7 @@ class ParticipantSelector:
         self._last_queue_position = 0.0
 
     def replace(self, assignments: Sequence[EndpointAssignment]) -> list[int]:
-        """Replace all trial tokens, and return the numbers of the old ones that were not used."""
+        """Replace all trial tokens, and return the trial numbers of the old tokens that were not used."""
         unused: list[int] = []
         for previous in self._assigned.values():
             unused += (token.number for token in previous.tokens)
@@ -214,7 +215,7 @@ class SearchEntry(TrafficFault):
         super().__init__(ProxyParameters(), seed)
         self._codec = codec
         self._selector = ParticipantSelector(exploration.customers_share, seed)
-        self._until = 0.0  # The trial tokens expire at this time.
+        self._expires_at = 0.0  # The trial tokens expire at this time.
         late_ms = exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
         self._request_timeout = late_ms / 1000 + limits.TRIAL_GRACE_SECONDS
         self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
@@ -230,8 +231,8 @@ class SearchEntry(TrafficFault):
         unused: list[int] = []
         if assignment is not None:
             unused = self._selector.replace(assignment.endpoints)
-            self._until = sent_at + limits.TRIAL_LIFETIME
-        elif now >= self._until:
+            self._expires_at = sent_at + limits.TRIAL_LIFETIME
+        elif now >= self._expires_at:
             unused = self._selector.replace(())
         overdue = [
             participant
@@ -271,7 +272,7 @@ class SearchEntry(TrafficFault):
         if head.upgrade or not head.well_formed or _is_health_check(head):
             return
         endpoint = endpoint_of(head.method, path_of(head))
-        token = self._selector.select(endpoint if now < self._until else "")
+        token = self._selector.select(endpoint if now < self._expires_at else "")
         if token is None:
             request.observer = _NonParticipantWatcher(self, endpoint)
             return
@@ -281,7 +282,7 @@ class SearchEntry(TrafficFault):
         )
         self.effect.touch("participants")
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
         return _EntryToxic(self)
 
 

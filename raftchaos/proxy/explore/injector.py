@@ -44,7 +44,7 @@ class TrialInjector(TrafficFault):
             faults: The faults of this proxy's candidates, by candidate index.
             codec: The codec of the header that carries tokens.
             strip_tokens: Whether to hide the tokens from the upstream, which is a third party.
-            max_trials: The most trial numbers in one report. The oldest are dropped.
+            max_trials: The maximum number of trial numbers in one report. The oldest are dropped.
         """
         super().__init__(ProxyParameters(), 0)
         self._name = name
@@ -58,7 +58,7 @@ class TrialInjector(TrafficFault):
         self.other_protocols = 0
         """The number of calls and connections of other protocols that have ended since the last report."""
         self.open_other_protocols = 0
-        """The number of such connections that are open. Pooled connections thus count in every report."""
+        """The number of open connections of other protocols. Pooled connections thus count in every report."""
         # Each hook of a toxic slows down every request on its connection, so only those that may be needed are enabled.
         toxics = [
             toxic
@@ -104,8 +104,8 @@ class TrialInjector(TrafficFault):
                 return faults
         return None
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic:
-        return _TrialInjectorToxic(self, position, client)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
+        return _TrialInjectorToxic(self, connection_number, client)
 
 
 class _TrialInjectorToxic(Toxic):
@@ -114,10 +114,10 @@ class _TrialInjectorToxic(Toxic):
     __slots__ = (
         "_client",
         "_closing_toxic",
+        "_connection_number",
         "_held_until",
         "_injector",
         "_is_other_protocol",
-        "_position",
         "_toxics",
         "acts_on_responses",
         "may_close",
@@ -126,10 +126,10 @@ class _TrialInjectorToxic(Toxic):
     acts_on_requests: ClassVar[bool] = True
     acts_on_calls: ClassVar[bool] = True
 
-    def __init__(self, injector: TrialInjector, position: int, client: ClientInfo) -> None:
+    def __init__(self, injector: TrialInjector, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
         self._injector = injector
-        self._position = position
+        self._connection_number = connection_number
         self._client = client
         self.may_close = injector.may_close  # type: ignore[misc]
         self.acts_on_responses = injector.acts_on_responses  # type: ignore[misc]
@@ -141,7 +141,7 @@ class _TrialInjectorToxic(Toxic):
 
     def _toxic_for(self, fault: TrafficFault, now: float) -> Toxic | None:
         if fault not in self._toxics:
-            self._toxics[fault] = fault.create_toxic(self._position, self._client, now)
+            self._toxics[fault] = fault.create_toxic(self._connection_number, self._client, now)
         return self._toxics[fault]
 
     def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
@@ -191,7 +191,7 @@ class _TrialInjectorToxic(Toxic):
         return chunks
 
     def end_due_at(self, direction: int, at: float) -> float:
-        """Close a held connection when its client does. A long search would otherwise accumulate thousands of them."""
+        """Close a stalled connection when its client closes. A long search would otherwise accumulate thousands."""
         if direction == UPSTREAM and (self._closing_toxic is not None or self._held_until != NEVER):
             self.close_mode = CloseMode.HANG_UP
         return at

@@ -21,7 +21,7 @@ _MIN_SLICE_BYTES = 256
 _MIN_COUNTED_DELAY_SECONDS = 0.001
 """Data that is delayed by less than this has not reached the limit, and is not counted as affected."""
 _WINDOW_SECONDS = 0.5
-"""The amount of traffic that may be buffered. It is enough to keep the flow steady when a timer fires late."""
+"""The seconds of traffic that may be buffered, enough to keep the flow steady when a timer fires late."""
 
 
 class BandwidthToxic(ConnectionToxic["Bandwidth"]):
@@ -29,8 +29,8 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
 
     __slots__ = ("_link_free_at",)
 
-    def __init__(self, fault: Bandwidth, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: Bandwidth, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         # For each direction, the time at which the link is free again.
         self._link_free_at = fault.shared_link_free_at or [0.0, 0.0]
 
@@ -74,6 +74,6 @@ class Bandwidth(ConnectionFault):
         """For each direction, the time at which the shared link is free again; None if connections share no link."""
         self.directions = DIRECTIONS[parameters.direction]
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> BandwidthToxic:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> BandwidthToxic:
         self.effect.add("connections")
-        return BandwidthToxic(self, position)
+        return BandwidthToxic(self, connection_number)

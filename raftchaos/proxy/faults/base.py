@@ -1,8 +1,8 @@
 """The base classes for the common kinds of proxy faults.
 
-Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, which holds its state on one connection. A
-*position* is the number of a connection since the fault was injected. Random decisions are hashes of the seed and the
-position, so they are reproducible.
+Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, which holds its state on one connection.
+Connections are numbered from the moment of injection. Random decisions are hashes of the seed and the connection
+number, so they are reproducible.
 
 - A `ConnectionFault` affects whole connections, regardless of their protocol.
 - An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
@@ -72,21 +72,25 @@ class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
 
     __slots__ = ("fault", "position")
 
-    def __init__(self, fault: ConnectionFaultT, position: int) -> None:
+    def __init__(self, fault: ConnectionFaultT, connection_number: int) -> None:
         super().__init__()
         self.fault = fault
-        self.position = position
-        """The number of the connection since the fault was injected."""
+        self.position = connection_number
+        """The connection number, counted from 0 since the fault was injected."""
 
 
 class ConnectionFault(TrafficFault):
     """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return self.affect_connection(position, client, now) if self.selects_connection(position, client) else None
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return (
+            self.affect_connection(connection_number, client, now)
+            if self.selects_connection(connection_number, client)
+            else None
+        )
 
     @abstractmethod
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
         """Return the toxic for a selected connection, or None if the connection needs none."""
 
 
@@ -136,11 +140,11 @@ class HttpToxic(Toxic, Generic[HttpFaultT]):
 
     acts_on_requests: ClassVar[bool] = True
 
-    def __init__(self, fault: HttpFaultT, position: int, client: ClientInfo) -> None:
+    def __init__(self, fault: HttpFaultT, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
         self.fault = fault
         self.client = client
-        self._position = position
+        self._position = connection_number
         self._request_number = -1
 
     def on_not_http(self, kind: str, count: int = 1) -> None:
@@ -148,7 +152,7 @@ class HttpToxic(Toxic, Generic[HttpFaultT]):
 
     @property
     def request_position(self) -> tuple[int, int]:
-        """The position of the connection, and the number of the last request on it that `selects` has seen."""
+        """The connection number, and the number of the last request that `selects` has seen on the connection."""
         return self._position, self._request_number
 
     def selects(self, exchange: Exchange) -> bool:
@@ -176,7 +180,7 @@ class EditSpec(NamedTuple):
 
 
 class SpecifiedEdit(Edit):
-    """Applies an `EditSpec` to one message, and counts the message once it differs from the original."""
+    """Applies an `EditSpec` to one message, and counts the message as affected if it actually changes."""
 
     def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int = DOWNSTREAM) -> None:
         super().__init__()
@@ -262,9 +266,9 @@ class HttpEditFault(HttpFault):
         """Return whether the fault can edit this kind of response."""
         return True
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         toxic_class = ResponseEditToxic if self.direction == DOWNSTREAM else HttpEditToxic
-        return toxic_class(self, position, client)
+        return toxic_class(self, connection_number, client)
 
 
 class HttpEditToxic(HttpToxic[HttpEditFault]):
@@ -293,7 +297,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
 
 
 class ResponseEditToxic(HttpEditToxic):
-    """Edits only responses, so the engine need not buffer request heads for it."""
+    """Edits only responses, so the engine need not buffer request heads."""
 
     __slots__ = ()
 
@@ -306,10 +310,10 @@ class RefusingToxic(Toxic):
 
     __slots__ = ("_fault", "_position", "_request_number", "protocol")
 
-    def __init__(self, fault: RefusingFault, position: int) -> None:
+    def __init__(self, fault: RefusingFault, connection_number: int) -> None:
         super().__init__()
         self._fault = fault
-        self._position = position
+        self._position = connection_number
         self._request_number = -1
         self.protocol = fault.protocol
 
@@ -351,15 +355,15 @@ class RefusingFault(TrafficFault):
         """Return the data that makes a query about the server's state report the imitated state; see `Toxic.amend`."""
         return None
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        if self.sample is not None and not self.sample.contains(client.address, position):
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self.sample is not None and not self.sample.contains(client.address, connection_number):
             self.effect.add("control")
             return None
-        return RefusingToxic(self, position)
+        return RefusingToxic(self, connection_number)
 
 
 class StatementFault(RefusingFault):
-    """A fault that refuses SQL statements: those that its matcher names, or by default those that write."""
+    """A fault that refuses the SQL statements that match `match.query`, or by default all statements that write."""
 
     def __init__(self, parameters: StatementFaultParameters, seed: int) -> None:
         super().__init__(parameters, seed)

@@ -23,8 +23,8 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
 
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: Blackhole, position: int, now: float) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: Blackhole, connection_number: int, now: float) -> None:
+        super().__init__(fault, connection_number)
         self._is_counted = False
         if fault.close_after_seconds:
             self.wake_at = now + fault.close_after_seconds
@@ -105,6 +105,6 @@ class Blackhole(ConnectionFault):
     def on_replaced(self) -> None:
         self.closes_on_revert = False
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> BlackholeToxic:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> BlackholeToxic:
         toxic_class = DroppingBlackholeToxic if self._drops_data else BlackholeToxic
-        return toxic_class(self, position, now)
+        return toxic_class(self, connection_number, now)

@@ -32,8 +32,8 @@ class ConnectionLimit(ConnectionFault):
         self._max_connections = parameters.max_connections
         self.open_connections = 0
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionLimitToxic:
-        toxic = ConnectionLimitToxic(self, position)
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionLimitToxic:
+        toxic = ConnectionLimitToxic(self, connection_number)
         if client.is_new and self.open_connections >= self._max_connections:
             self.effect.touch("connections")
             toxic.close_mode = CloseMode.RESET

@@ -1,9 +1,9 @@
 """The `connection_refused` fault, which makes a proxy refuse new connections.
 
 The kernel does not report the connections that it refuses at a closed port. The listener therefore accepts and resets
-the first connections, like a server that is shutting down. That proves that clients are connecting, and it then closes
-the port. If the fault selects only some connections, the port must stay open, and a toxic resets each selected
-connection.
+the first connections, like a server that is shutting down. Once those resets prove that clients are connecting, the
+listener closes the port. If the fault selects only some connections, the port must stay open, and a toxic resets each
+selected connection.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
 
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: ConnectionRefused, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: ConnectionRefused, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         fault.record_resets(1)
         self.close_mode = CloseMode.RESET
 
@@ -40,12 +40,14 @@ class ConnectionRefused(ConnectionFault):
         """Whether the fault applies to all connections, in which case the listener refuses them and no toxic is needed.
         """
         self.may_close_port = parameters.unseen
-        """Whether the port may be closed: a client has been refused, or no evidence of one is needed."""
+        """Whether the port may be closed: after the first reset, or at once with the internal parameter `unseen`."""
 
     def record_resets(self, count: int) -> None:
         """Record that `count` connections were reset."""
         self.may_close_port = True
         self.effect.touch("connections", count)
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionRefusedToxic | None:
-        return ConnectionRefusedToxic(self, position) if client.is_new and not self.refuses_all else None
+    def affect_connection(
+        self, connection_number: int, client: ClientInfo, now: float
+    ) -> ConnectionRefusedToxic | None:
+        return ConnectionRefusedToxic(self, connection_number) if client.is_new and not self.refuses_all else None

@@ -19,11 +19,11 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
 
     __slots__ = ("_burst_count", "_corruptors")
 
-    def __init__(self, fault: Corrupt, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: Corrupt, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         self._burst_count = 0
         self._corruptors = [
-            ByteCorruptor(fault.rate, fault.mode, fault.seed, position, direction) for direction in (0, 1)
+            ByteCorruptor(fault.rate, fault.mode, fault.seed, connection_number, direction) for direction in (0, 1)
         ]
 
     def shapes(self, direction: int) -> bool:
@@ -56,6 +56,6 @@ class Corrupt(ConnectionFault):
         self.rate = parameters.rate
         self.directions = DIRECTIONS[parameters.direction]
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> CorruptToxic:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> CorruptToxic:
         self.effect.add("connections")
-        return CorruptToxic(self, position)
+        return CorruptToxic(self, connection_number)

@@ -1,8 +1,11 @@
 """The `explore` fault, with which a proxy takes part in a search for weak spots.
 
-Depending on the proxy, it runs the entry, which attaches trial tokens to requests, or the injector, which applies the
-faults that tokens name, or both. It also activates the *global fault*, which affects all traffic, while an unexpired
-assignment from the leader names one.
+A *trial token* is a header value that names the faults to inject into one request. On the proxy in front of the
+service, this fault runs the *entry*, which attaches the tokens. On each proxy with candidate faults, it runs the
+*injector*, which applies the faults that a token names. A proxy may run both.
+
+The `explore` fault also activates the *global fault*, which affects all traffic, while an unexpired assignment from the
+leader names one.
 """
 
 from __future__ import annotations
@@ -24,13 +27,13 @@ from raftchaos.proxy.explore.ingress import SearchEntry
 from raftchaos.proxy.explore.injector import TrialInjector
 
 _MAX_TRIALS_PER_REPORT: Final = limits.MAX_CONTROL_FRAME_BYTES // 16
-"""The limit for all proxies together. A trial number takes at most 9 bytes."""
+"""The limit for all proxies together, so that a report fits into one control frame at up to 9 bytes per trial."""
 
 F = TypeVar("F", bound=TrafficFault)
 
 
 class Explore(TrafficFault):
-    """A composite fault whose parts do the work and count into its effect. Its only parameter is `exploration`."""
+    """A composite fault that delegates to its parts, which share its effect counters."""
 
     type: ClassVar[str] = "explore"
 
@@ -41,7 +44,7 @@ class Explore(TrafficFault):
         self._injector: TrialInjector | None = None
         self._candidate_effects: dict[int, CandidateEffect] = {}  # These are the candidates of this proxy, by index.
         self._global_fault: int | None = None
-        self._until = 0.0  # The global fault expires at this time.
+        self._expires_at = 0.0  # The global fault expires at this time.
         # This is empty unless the global fault belongs to this proxy.
         self._global_fault_parts: list[TrafficFault] = []
 
@@ -50,7 +53,7 @@ class Explore(TrafficFault):
         name = proxy.name if proxy.cluster is None else proxy.cluster.name
         codec = TrialHeaderCodec(exploration.header, self.seed)
         if name == exploration.entry:
-            self._entry = self._adopt(SearchEntry(exploration, codec, self.seed))
+            self._entry = self._with_effect(SearchEntry(exploration, codec, self.seed))
         local_candidates = {
             index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == name
         }
@@ -68,24 +71,24 @@ class Explore(TrafficFault):
         }
         is_third_party = proxy.upstream.startswith("https://") and self._entry is None
         max_trials = _MAX_TRIALS_PER_REPORT // len({candidate.proxy for candidate in exploration.candidates})
-        self._injector = self._adopt(
+        self._injector = self._with_effect(
             TrialInjector(name, faults, codec, strip_tokens=is_third_party, max_trials=max_trials)
         )
         for request_faults in faults.values():
             for fault in filter(None, (request_faults.http, request_faults.grpc)):
-                self._adopt(fault, request_faults.effect)
+                self._with_effect(fault, request_faults.effect)
 
-    def _adopt(self, fault: F, effect: CandidateEffect | None = None) -> F:
-        """Make a fault count into `effect`, or else into this fault's effect, and return it."""
+    def _with_effect(self, fault: F, effect: CandidateEffect | None = None) -> F:
+        """Assign `effect`, or by default the composite's own counters, to `fault`. Return `fault`."""
         fault.effect = effect or self.effect
         return fault
 
     def active_parts(self, now: float) -> Sequence[TrafficFault]:
         permanent = [part for part in (self._entry, self._injector) if part is not None]
-        return [*permanent, *self._global_fault_parts] if now < self._until else permanent
+        return [*permanent, *self._global_fault_parts] if now < self._expires_at else permanent
 
     def next_switch_at(self, now: float) -> float:
-        return self._until if self._global_fault_parts and now < self._until else NEVER
+        return self._expires_at if self._global_fault_parts and now < self._expires_at else NEVER
 
     def exchange(self, assignment: Assignment | None, now: float, sent_at: float) -> TrialReport:
         """Apply a new assignment, if any, and return the report since the last call. This may change `active_parts`.
@@ -93,13 +96,13 @@ class Explore(TrafficFault):
         Args:
             assignment: The leader's new assignment, or None to keep the current one.
             now: The current time.
-            sent_at: When the main process sent the assignment. Its lifetime counts from then, even if this process has
-                been frozen in between.
+            sent_at: When the main process sent the assignment. The assignment's lifetime starts then, even if this
+                process has been frozen in between.
         """
-        previous_fault = self._global_fault if now < self._until else None
+        previous_fault = self._global_fault if now < self._expires_at else None
         if assignment is not None:
             self._set_global_fault(assignment.global_fault, previous_fault)
-            self._until = sent_at + limits.TRIAL_LIFETIME
+            self._expires_at = sent_at + limits.TRIAL_LIFETIME
         report = TrialReport() if self._entry is None else self._entry.exchange(assignment, now, sent_at)
         proxies = () if self._injector is None else (self._injector.take_observation(),)
         injected = tuple(filter(None, map(CandidateEffect.take_counts, self._candidate_effects.values())))
@@ -115,7 +118,7 @@ class Explore(TrafficFault):
                 build_global_faults(candidates[index], self.seed + index) if index in self._candidate_effects else []
             )
             self._global_fault = index
-            self._global_fault_parts = [self._adopt(fault, self._candidate_effects[index]) for fault in faults]
+            self._global_fault_parts = [self._with_effect(fault, self._candidate_effects[index]) for fault in faults]
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         return None

@@ -19,13 +19,13 @@ from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 class GrpcAction(StreamAction):
     """The action of the fault on one call."""
 
-    __slots__ = ("_call_position", "_last_counted_message", "_toxic")
+    __slots__ = ("_call_id", "_last_counted_message", "_toxic")
 
-    def __init__(self, toxic: GrpcToxic, call_position: tuple[int, int]) -> None:
+    def __init__(self, toxic: GrpcToxic, call_id: tuple[int, int]) -> None:
         fault = toxic.fault
         super().__init__(() if fault.action == "status" and not fault.delays else fault.directions)
         self._toxic = toxic
-        self._call_position = call_position
+        self._call_id = call_id
         self._last_counted_message = [-1, -1]  # One index for each direction.
         self.replies_locally = fault.action == "status"
         self.delays = fault.delays
@@ -39,7 +39,7 @@ class GrpcAction(StreamAction):
 
     def due_time(self, direction: int, message_index: int, now: float) -> float:
         fault = self._toxic.fault
-        delay = fault.draw_delay(*self._call_position, direction, message_index)
+        delay = fault.draw_delay(*self._call_id, direction, message_index)
         if delay and message_index > self._last_counted_message[direction]:
             self._last_counted_message[direction] = message_index
             fault.effect.touch("messages")
@@ -53,14 +53,14 @@ class GrpcAction(StreamAction):
 class GrpcToxic(Toxic):
     """Selects the gRPC calls of one connection."""
 
-    __slots__ = ("_call_number", "_client", "_position", "fault")
+    __slots__ = ("_call_number", "_client", "_connection_number", "fault")
 
     acts_on_calls: ClassVar[bool] = True
 
-    def __init__(self, fault: Grpc, position: int, client: ClientInfo) -> None:
+    def __init__(self, fault: Grpc, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
         self.fault = fault
-        self._position = position
+        self._connection_number = connection_number
         self._client = client
         self._call_number = -1
 
@@ -76,9 +76,9 @@ class GrpcToxic(Toxic):
         if fault.action == "status" and not fresh:
             return None
         self._call_number += 1
-        if not fault.selects_request(self._position, self._call_number, self._client, call):
+        if not fault.selects_request(self._connection_number, self._call_number, self._client, call):
             return None
-        return GrpcAction(self, (self._position, self._call_number))
+        return GrpcAction(self, (self._connection_number, self._call_number))
 
 
 class Grpc(HttpFault):
@@ -107,14 +107,14 @@ class Grpc(HttpFault):
             *self.fault_name_headers,
         ]
 
-    def draw_delay(self, *position: int) -> float:
-        """Return the delay in seconds for the message at this position. It is never negative."""
+    def draw_delay(self, *decision_id: int) -> float:
+        """Return the delay in seconds for the message that `decision_id` identifies. It is never negative."""
         if not self._jitter_seconds:
             return self._delay_seconds
-        return max(0.0, self._delay_seconds + self._jitter_seconds * (2 * draw(self.seed, *position) - 1))
+        return max(0.0, self._delay_seconds + self._jitter_seconds * (2 * draw(self.seed, *decision_id) - 1))
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return GrpcToxic(self, position, client)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return GrpcToxic(self, connection_number, client)
 
 
 def percent_encode(text: str) -> bytes:

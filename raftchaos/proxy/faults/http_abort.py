@@ -29,8 +29,8 @@ class StallToxic(ResponseEditToxic):
 
     __slots__ = ("_bytes_left", "_events", "_is_stalled", "_selected_exchange")
 
-    def __init__(self, fault: HttpAbort, position: int, client: ClientInfo) -> None:
-        super().__init__(fault, position, client)
+    def __init__(self, fault: HttpAbort, connection_number: int, client: ClientInfo) -> None:
+        super().__init__(fault, connection_number, client)
         self._selected_exchange = -1  # The number of the exchange that was selected last.
         self._events = EventCountdown(0)
         self._bytes_left = 0
@@ -83,5 +83,9 @@ class HttpAbort(HttpEditFault):
     def applies_to(self, response: ResponseHead) -> bool:
         return self.edit_spec.keep_events is None or (is_event_stream(response) and response.length is None)
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return StallToxic(self, position, client) if self._stalls else super().create_toxic(position, client, now)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return (
+            StallToxic(self, connection_number, client)
+            if self._stalls
+            else super().create_toxic(connection_number, client, now)
+        )

@@ -54,7 +54,7 @@ class HttpError(HttpFault):
         self._provider = parameters.provider
         self._headers = parameters.headers or {}
         self.delay_seconds = parameters.delay_ms / 1000
-        """The delay before the error is sent. If the fault is reverted meanwhile, it is sent immediately."""
+        """The delay before the error is sent. Reverting the fault ends the delay."""
         self._pattern = parameters.pattern
         self._errors_in_row = parameters.errors_in_row
         self._passes_in_row = parameters.passes_in_row or 0
@@ -76,47 +76,47 @@ class HttpError(HttpFault):
             )
         return self._response_cache[key]
 
-    def draw_status(self, *position: int | str) -> int:
-        """Return the status code for the request at this position."""
+    def draw_status(self, *decision_id: int | str) -> int:
+        """Return the status code for the request that `decision_id` identifies."""
         if len(self._status_codes) == 1:
             return self._status_codes[0]
-        return self._status_codes[int(draw(self.seed, "status", *position) * len(self._status_codes))]
+        return self._status_codes[int(draw(self.seed, "status", *decision_id) * len(self._status_codes))]
 
     def selects_request(
-        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+        self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
         """Return whether the request matches, is in the sample, and is selected by the pattern."""
         if self._pattern == "burst":
-            return self._selects_for_burst(position, request_number, client, exchange)
-        if not super().selects_request(position, request_number, client, exchange):
+            return self._selects_for_burst(connection_number, request_number, client, exchange)
+        if not super().selects_request(connection_number, request_number, client, exchange):
             return False
         if self._pattern == "sequential":
             return (
-                self._advance_sequence(self._client_key.extract(client.address, position, exchange.head) or "")
+                self._advance_sequence(self._client_key.extract(client.address, connection_number, exchange.head) or "")
                 or self.count_passed()
             )
         return True
 
     def _selects_for_burst(
-        self, position: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
+        self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
         if self._errors_left_in_burst and self.match.matches_request(exchange.head):
-            if not self.samples_request(position, client, exchange):
+            if not self.samples_request(connection_number, client, exchange):
                 return False
             self._errors_left_in_burst -= 1
             return True
-        if not super().selects_request(position, request_number, client, exchange):
+        if not super().selects_request(connection_number, request_number, client, exchange):
             return False
         self._errors_left_in_burst = self._errors_in_row - 1
         return True
 
     def _advance_sequence(self, client_key: str) -> bool:
-        """Count a request of this client, and return whether the sequential pattern has an error at that point."""
+        """Count a request of this client, and return whether the sequential pattern makes that request fail."""
         request_number = self._requests_by_client.get(client_key, 0)
         self._requests_by_client.put(client_key, request_number + 1)
         if self._passes_in_row:
             request_number %= self._errors_in_row + self._passes_in_row
         return request_number < self._errors_in_row
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return HttpErrorToxic(self, position, client)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return HttpErrorToxic(self, connection_number, client)

@@ -1,8 +1,9 @@
 """The `kafka_error` fault, which answers Kafka requests with broker errors or throttles a client.
 
-It imitates where a real broker reports each error. Most errors are answered without forwarding the request. If only
-some of a request's topics match, the others are forwarded and the errors are merged into the broker's response.
-Metadata errors, errors that follow a write, and throttling are applied by rewriting the response.
+Each error appears in the same responses and fields as with a real broker. For most errors, the proxy responds without
+forwarding the request. If only some of a request's topics match, the others are forwarded and the errors are merged
+into the broker's response. Metadata errors, errors that follow a write, and throttling are applied by rewriting the
+response.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ _LEADER_NOT_AVAILABLE = 5
 _NOT_LEADER_OR_FOLLOWER = 6
 _FETCH_SESSION_ID_NOT_FOUND = 70
 _ERRORS_AFTER_WRITE: Final = (7, 20)
-"""The codes of REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, with which the records are still written."""
+"""The codes of REQUEST_TIMED_OUT and NOT_ENOUGH_REPLICAS_AFTER_APPEND, which do not prevent the write."""
 _PER_TOPIC_APIS: Final = (*_LEADER_APIS, kafka.OFFSET_COMMIT)
 _APIS_BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
 
@@ -77,12 +78,12 @@ _APIS_BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
 class KafkaErrorToxic(KafkaToxic):
     """Rewrites the requests and responses of one Kafka connection."""
 
-    __slots__ = ("_fault", "_muted_until", "_position", "_request_number")
+    __slots__ = ("_connection_number", "_fault", "_muted_until", "_request_number")
 
-    def __init__(self, fault: KafkaError, position: int) -> None:
+    def __init__(self, fault: KafkaError, connection_number: int) -> None:
         super().__init__()
         self._fault = fault
-        self._position = position
+        self._connection_number = connection_number
         self._request_number = -1
         self._muted_until = 0.0
 
@@ -105,7 +106,7 @@ class KafkaErrorToxic(KafkaToxic):
         if not matched:
             return fault.count_unmatched()
         self._request_number += 1
-        if not fault.is_hit(self._position, self._request_number):
+        if not fault.is_hit(self._connection_number, self._request_number):
             return fault.count_passed()
         fault.effect.touch("requests")
         return True
@@ -269,15 +270,15 @@ class KafkaError(TrafficFault):
         }
 
     def matches(self, topic: FieldValues | None, group: bytes | None) -> bool:
-        """Return whether the matcher accepts a topic and a consumer group. Pass None for one that the request lacks."""
+        """Return whether the matcher accepts a topic and a consumer group. Either is None if the request has none."""
         name = None if topic is None else topic.get("name") or TOPIC_NAMES.get(topic.get("id", 0))
         return all(
             not globs or (value is not None and any(glob.matches(value.decode(errors="replace")) for glob in globs))
             for globs, value in ((self.topic_globs, name), (self._group_globs, group))
         )
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        if self.sample is not None and not self.sample.contains(client.address, position):
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self.sample is not None and not self.sample.contains(client.address, connection_number):
             self.effect.add("control")
             return None
-        return KafkaErrorToxic(self, position)
+        return KafkaErrorToxic(self, connection_number)

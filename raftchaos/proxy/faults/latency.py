@@ -1,7 +1,7 @@
 """The `latency` fault, which delays data while preserving its order and throughput.
 
 If the matcher or the sample needs HTTP, only the matching requests and responses are delayed. Otherwise, all data of
-the selected connections is.
+the selected connections is delayed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
 
 QuantilePoints = list[tuple[float, float]]
-"""Points of a cumulative distribution: a fraction of all delays, and the seconds that they do not exceed."""
+"""Points of a cumulative distribution: pairs of a quantile (0 to 1) and its delay in seconds."""
 
 
 class LatencyToxic(HttpToxic["Latency"]):
@@ -46,8 +46,8 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     acts_on_requests: ClassVar[bool] = False
 
-    def __init__(self, fault: Latency, position: int, client: ClientInfo) -> None:
-        super().__init__(fault, position, client)
+    def __init__(self, fault: Latency, connection_number: int, client: ClientInfo) -> None:
+        super().__init__(fault, connection_number, client)
         self._burst_count = 0
         self._last_counted_exchange = -1
         # The number of the exchange whose response is a stream of server-sent events.
@@ -133,8 +133,8 @@ class RequestLatencyToxic(LatencyToxic):
     acts_on_requests: ClassVar[bool] = True
     acts_on_responses: ClassVar[bool] = True
 
-    def __init__(self, fault: Latency, position: int, client: ClientInfo) -> None:
-        super().__init__(fault, position, client)
+    def __init__(self, fault: Latency, connection_number: int, client: ClientInfo) -> None:
+        super().__init__(fault, connection_number, client)
         # The decisions that have been made for exchanges that are still open, by exchange number.
         self._selected_by_exchange: dict[int, bool] = {}
 
@@ -196,38 +196,38 @@ class Latency(HttpFault):
         self._distribution = parameters.distribution
         self._quantiles = [(point.percent / 100, point.latency_ms / 1000) for point in parameters.quantiles or []]
         self.constant_delay = 0.0 if self._jitter_seconds or self._quantiles else self._latency_seconds
-        """The delay in seconds if it is the same at every position; otherwise 0."""
+        """The delay in seconds if it has no random part; otherwise 0."""
         self.directions = DIRECTIONS[parameters.direction]
         self.every_event = parameters.every_event
         self._selects_requests = parameters.needs_http()
 
-    def draw_delay(self, *position: int | str) -> float:
-        """Return the delay in seconds for this position. It is never negative."""
+    def draw_delay(self, *decision_id: int | str) -> float:
+        """Return the delay in seconds for the data that `decision_id` identifies. It is never negative."""
         if self._quantiles:
-            return _interpolate_quantile(self._quantiles, draw(self.seed, *position))
+            return _interpolate_quantile(self._quantiles, draw(self.seed, *decision_id))
         if not self._jitter_seconds:
             return self._latency_seconds
-        delay = self._latency_seconds + self._jitter_seconds * self._draw_deviation(*position)
+        delay = self._latency_seconds + self._jitter_seconds * self._draw_deviation(*decision_id)
         return min(max(0.0, delay), limits.MAX_FAULT_DELAY_MS / 1000)
 
-    def _draw_deviation(self, *position: int | str) -> float:
+    def _draw_deviation(self, *decision_id: int | str) -> float:
         """Return a random distance from the mean, in units of the jitter."""
-        uniform = draw(self.seed, *position)
+        uniform = draw(self.seed, *decision_id)
         if self._distribution == "uniform":
             return 2 * uniform - 1
         if self._distribution == "normal":  # The Box-Muller transform.
-            angle = 2 * math.pi * draw(self.seed, *position, "angle")
+            angle = 2 * math.pi * draw(self.seed, *decision_id, "angle")
             return math.sqrt(-2 * math.log(1 - uniform)) * math.cos(angle)
         return (math.pow(1 - uniform, -1 / _PARETO_SHAPE) - _PARETO_MEAN) / _PARETO_DEVIATION
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self._selects_requests:
-            return RequestLatencyToxic(self, position, client)
-        if not self.selects_connection(position, client):
+            return RequestLatencyToxic(self, connection_number, client)
+        if not self.selects_connection(connection_number, client):
             return None
         self.effect.add("connections")
         toxic_class = EventLatencyToxic if self.every_event else LatencyToxic
-        return toxic_class(self, position, client)
+        return toxic_class(self, connection_number, client)
 
 
 def _interpolate_quantile(points: QuantilePoints, quantile: float) -> float:

@@ -18,8 +18,8 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
 
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: LimitData, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: LimitData, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         self._passed_bytes = 0
         self._limit_reached = False
 
@@ -52,5 +52,5 @@ class LimitData(ConnectionFault):
         self.limit_bytes = parameters.limit_bytes
         self.directions = DIRECTIONS[parameters.direction]
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> LimitDataToxic:
-        return LimitDataToxic(self, position)
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> LimitDataToxic:
+        return LimitDataToxic(self, connection_number)

@@ -19,8 +19,8 @@ class LimitTimeToxic(ConnectionToxic["LimitTime"]):
 
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: LimitTime, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: LimitTime, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         self._timer_started = False
 
     def shapes(self, direction: int) -> bool:
@@ -47,5 +47,5 @@ class LimitTime(ConnectionFault):
         super().__init__(parameters, seed)
         self.limit_seconds = parameters.limit_ms / 1000
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> LimitTimeToxic:
-        return LimitTimeToxic(self, position)
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> LimitTimeToxic:
+        return LimitTimeToxic(self, connection_number)

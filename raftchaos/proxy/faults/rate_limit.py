@@ -51,9 +51,9 @@ class RateLimit(HttpFault):
         self._client_key = None if self._shared_scope else ClientKey(parameters.per)
         self._full_at = LruTable[float]()
 
-    def take_token(self, client: ClientInfo, position: int, exchange: Exchange, now: float) -> float:
+    def take_token(self, client: ClientInfo, connection_number: int, exchange: Exchange, now: float) -> float:
         """Take a token for this request and return 0, or return the seconds until a token is available."""
-        bucket = self._bucket_key(client, position, exchange)
+        bucket = self._bucket_key(client, connection_number, exchange)
         full_at = max(self._full_at.get(bucket, now), now)
         wait_seconds = full_at + self._seconds_per_token - now - self._burst * self._seconds_per_token
         if wait_seconds > _ROUNDING_TOLERANCE_SECONDS:
@@ -61,12 +61,14 @@ class RateLimit(HttpFault):
         self._full_at.put(bucket, full_at + self._seconds_per_token)
         return 0.0
 
-    def _bucket_key(self, client: ClientInfo, position: int, exchange: Exchange) -> str:
+    def _bucket_key(self, client: ClientInfo, connection_number: int, exchange: Exchange) -> str:
         if self._shared_scope == "route":
             return f"{exchange.head.method} {path_of(exchange.head)}"
         return (
-            "" if self._client_key is None else self._client_key.extract(client.address, position, exchange.head) or ""
+            ""
+            if self._client_key is None
+            else self._client_key.extract(client.address, connection_number, exchange.head) or ""
         )
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return RateLimitToxic(self, position, client)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return RateLimitToxic(self, connection_number, client)

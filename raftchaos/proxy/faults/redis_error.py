@@ -104,7 +104,7 @@ _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
 
 class RedisError(RefusingFault):
-    """Rejects the commands that a server in the chosen state would reject, or those that the matcher names."""
+    """Rejects the commands that a server in the chosen state would reject, or the commands listed in `match`."""
 
     type: ClassVar[str] = "redis_error"
     protocol: ClassVar[str] = "redis"

@@ -39,8 +39,8 @@ class FirstByteResetToxic(ResetToxic):
 
     __slots__ = ("_timer_started",)
 
-    def __init__(self, fault: ResetPeer, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: ResetPeer, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         self._timer_started = False
 
     def buffer_limit(self, direction: int) -> int:
@@ -78,9 +78,9 @@ class ResetPeer(ConnectionFault):
         self.waits_for_data = parameters.since == "firstByte"
         self.directions = DIRECTIONS[parameters.direction]
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ResetToxic:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ResetToxic:
         if self.waits_for_data:
-            return FirstByteResetToxic(self, position)
-        toxic = ResetToxic(self, position)
+            return FirstByteResetToxic(self, connection_number)
+        toxic = ResetToxic(self, connection_number)
         toxic.start_timer(now)
         return toxic

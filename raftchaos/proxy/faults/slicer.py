@@ -13,7 +13,7 @@ from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001
-"""Data that fits in one piece and is delayed by at most this much does not test its reader, so it is not counted."""
+"""Data that is not split and is delayed by at most this much does not count as affected."""
 
 
 class SlicerToxic(ConnectionToxic["Slicer"]):
@@ -21,8 +21,8 @@ class SlicerToxic(ConnectionToxic["Slicer"]):
 
     __slots__ = ("_last_piece_at", "_piece_count")
 
-    def __init__(self, fault: Slicer, position: int) -> None:
-        super().__init__(fault, position)
+    def __init__(self, fault: Slicer, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
         self._last_piece_at = [0.0, 0.0]
         self._piece_count = 0
 
@@ -62,16 +62,16 @@ class Slicer(ConnectionFault):
         self.pause_seconds = parameters.delay_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
 
-    def draw_size(self, *position: int | str) -> int:
-        """Return the size in bytes of the piece at this position."""
+    def draw_size(self, *decision_id: int | str) -> int:
+        """Return the size in bytes of the piece that `decision_id` identifies."""
         if not self._variation_bytes:
             return self._average_bytes
         return (
             self._average_bytes
             - self._variation_bytes
-            + int(draw(self.seed, "size", *position) * (2 * self._variation_bytes + 1))
+            + int(draw(self.seed, "size", *decision_id) * (2 * self._variation_bytes + 1))
         )
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> SlicerToxic:
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> SlicerToxic:
         self.effect.add("connections")
-        return SlicerToxic(self, position)
+        return SlicerToxic(self, connection_number)

@@ -35,5 +35,5 @@ class SlowClose(ConnectionFault):
         self.delay_seconds = parameters.delay_ms / 1000
         self.directions = DIRECTIONS[parameters.direction]
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> SlowCloseToxic:
-        return SlowCloseToxic(self, position)
+    def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> SlowCloseToxic:
+        return SlowCloseToxic(self, connection_number)

@@ -34,6 +34,8 @@ class TlsHandshake(ConnectionFault):
     def attach(self, client: ClientInfo, now: float) -> None:
         """Attach no toxic, because the handshake is already over."""
 
-    def affect_connection(self, position: int, client: ClientInfo, now: float) -> ConnectionToxic[TlsHandshake]:
+    def affect_connection(
+        self, connection_number: int, client: ClientInfo, now: float
+    ) -> ConnectionToxic[TlsHandshake]:
         self.effect.touch("connections")
-        return ConnectionToxic(self, position)
+        return ConnectionToxic(self, connection_number)

@@ -29,8 +29,8 @@ class WebsocketToxic(HttpToxic["Websocket"]):
     acts_on_frames: ClassVar[bool] = True
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: Websocket, position: int, client: ClientInfo) -> None:
-        super().__init__(fault, position, client)
+    def __init__(self, fault: Websocket, connection_number: int, client: ClientInfo) -> None:
+        super().__init__(fault, connection_number, client)
         # Whether the connection is a WebSocket that matches and is in the sample.
         self._is_selected = False
         # The following lists have one element for each direction. A message index of -1 means none.
@@ -60,7 +60,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
     def is_dropping_message(self) -> bool:
         return self.fault.action == "drop" and max(self._affected_message) >= 0
 
-    def on_frame(self, direction: int, piece: FrameSlice, between: tuple[bool, bool]) -> DirectedChunks:
+    def on_frame(self, direction: int, piece: FrameSlice, at_frame_boundary: tuple[bool, bool]) -> DirectedChunks:
         fault = self.fault
         if piece.message_index < 0 or not self._is_selected or direction not in fault.directions:
             return [(direction, piece.data)]
@@ -73,7 +73,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         if fault.action == "drop":
             return []
         if fault.action == "close":
-            return self._close_connection(direction, between)
+            return self._close_connection(direction, at_frame_boundary)
         return [(direction, self._corrupt(direction, piece))]
 
     def _on_message_start(self, direction: int, piece: FrameSlice) -> None:
@@ -95,9 +95,9 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self._affected_message[direction] = piece.message_index
         self._delays[direction] = fault.delay_seconds
         if fault.action == "corrupt":
-            message_position = (self._position, direction, piece.message_index)
+            decision_id = (self._position, direction, piece.message_index)
             self._corruptors[direction] = corruptor = ByteCorruptor(
-                fault.corrupt_rate, "bitFlips", fault.seed, *message_position
+                fault.corrupt_rate, "bitFlips", fault.seed, *decision_id
             )
             corruptor.corrupt_next_byte()
 
@@ -109,7 +109,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self.fault.effect.add("bytes", corrupted_bytes)
         return piece.data[: piece.header_size] + payload
 
-    def _close_connection(self, direction: int, between: tuple[bool, bool]) -> DirectedChunks:
+    def _close_connection(self, direction: int, at_frame_boundary: tuple[bool, bool]) -> DirectedChunks:
         """End the connection, and return a close frame for each direction that is not in the middle of a frame."""
         self.close_mode = CloseMode.CLOSE
         code = self.fault.close_code
@@ -118,7 +118,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         return [
             (frame_direction, frame)
             for frame_direction, frame in frames
-            if frame_direction == direction or between[frame_direction]
+            if frame_direction == direction or at_frame_boundary[frame_direction]
         ]
 
     def shapes(self, direction: int) -> bool:
@@ -141,5 +141,5 @@ class Websocket(HttpFault):
         self.corrupt_rate = parameters.rate
         self.directions = DIRECTIONS[parameters.direction]
 
-    def create_toxic(self, position: int, client: ClientInfo, now: float) -> Toxic | None:
-        return WebsocketToxic(self, position, client)
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        return WebsocketToxic(self, connection_number, client)

@@ -16,7 +16,7 @@ AddressMapper = Callable[[HostPort], HostPort]
 
 
 class AddressRewriter(ABC):
-    """Rewrites the responses on one server connection. It sees exactly the bytes that the server exchanges."""
+    """Rewrites the responses on one server connection. It sees exactly what the server sends and receives."""
 
     def __init__(self, map_address: AddressMapper, report_problem: Callable[[str], None]) -> None:
         """Create a rewriter that calls `report_problem` with a message whenever it cannot rewrite something."""

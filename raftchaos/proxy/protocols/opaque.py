@@ -46,7 +46,7 @@ _OUTAGE_RESPONSE: Final = re.compile(
 _READY_AFTER_ERROR: Final = (b"\0\0Z\0\0\0\5I", b"\0\0Z\0\0\0\5E")
 """The end of a PostgreSQL ErrorResponse followed by ReadyForQuery. Checking for it avoids scanning result rows."""
 _PROMPT_RESPONSE_SECONDS: Final = 0.1
-"""A response that arrives faster than this is counted regardless of the request."""
+"""A response that arrives faster than this is counted even if its request matches `_NO_PROMPT_RESPONSE`."""
 
 
 class OpaqueExchangeTimer:
@@ -77,7 +77,7 @@ class OpaqueExchangeTimer:
 
     @property
     def measures_all_exchanges(self) -> bool:
-        """Whether later exchanges are known to be measured, too."""
+        """Whether the first request has shown that all exchanges can be measured, not only the first."""
         return bool(self._request_prefix) and not self._first_exchange_only
 
     def on_client_data(self, data: bytes, now: float) -> None:

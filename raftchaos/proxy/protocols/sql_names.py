@@ -38,9 +38,10 @@ _LONG_NUMBER: Final = re.compile(rb"\d{3,}")  # Usually identifies a partition o
 
 
 def statement_name(statement: bytes, *, mysql: bool = False) -> str:
-    """Return the name of a statement, which may be truncated, or `OTHER_OPERATIONS` if its verb is unknown.
+    """Return a statement's short name, or `OTHER_OPERATIONS` if its verb is unknown.
 
     Args:
+        statement: The SQL text. The first part of a long statement is enough.
         mysql: Whether to use MySQL's syntax for comments and literals.
     """
     # Statements that differ only in the values they compare share this prefix, and thus one cache entry.

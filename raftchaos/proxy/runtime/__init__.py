@@ -6,7 +6,7 @@ small messages, or a *splice* inside the kernel for bulk transfers.
 
 From the outside in:
 
-- `data_plane` is the root object, with the timers for leases, pulses and statistics.
+- `data_plane` is the root object, with the timers for leases, pulses (faults that switch on and off) and statistics.
 - `fault_table` records which faults are active, under which lease, and what they have done.
 - `proxy` is one proxy, with its connections and its faults.
 - `listener` accepts clients, or closes the port so that the kernel refuses them.

@@ -40,7 +40,7 @@ _HOST_ALIASES: Final = {"localhost": "127.0.0.1"}
 
 _TLS_HANDSHAKE_BYTE: Final = b"\x16"
 _TLS_PROBLEM: Final = (
-    "clients speak TLS with the servers, so that addresses cannot be rewritten and they bypass raftchaos: add the "
+    "clients speak TLS with the servers, so addresses cannot be rewritten and the clients bypass raftchaos; add the "
     "proxy with --certificate and --key, and with https:// before its upstream"
 )
 
@@ -73,7 +73,11 @@ class ClusterPortMap:
         except UnsupportedFormat:
             raise  # Starting anew would overwrite the file.
         except RaftchaosError as error:
-            log.error("the servers of the cluster %s get new ports: %s", spec.name, error)
+            log.error(
+                "assigning new ports to the servers of the cluster %s, because the saved ports are unreadable: %s",
+                spec.name,
+                error,
+            )
             announced = AnnouncedServers()
         cluster = cls(spec, announced.servers)
         if announced.problems:  # Clear the stored problems, which may have been fixed since.
@@ -97,8 +101,8 @@ class ClusterPortMap:
                 return server
             if len(self._port_by_server) == len(self._ports):
                 self.report_problem(
-                    f"the server {format_address(host, port)} got no proxy, so its clients bypass raftchaos: the ports "
-                    f"{self.spec.ports} are used up; add the proxy again with more of them"
+                    f"the server {format_address(host, port)} has no proxy, so its clients bypass raftchaos: the ports "
+                    f"{self.spec.ports} are used up; add the proxy again with a larger port range"
                 )
                 return server
             self._port_by_server[server] = self._ports[len(self._port_by_server)]
@@ -126,7 +130,8 @@ class ClusterPortMap:
 
         Clients can make a server announce any address, which would let them reach services that are private to this
         machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
-        `upstream_host`, which the administrator has configured, is of the same kind, and never on a port of the peer.
+        `upstream_host`, which the administrator has configured, is of the same kind, and never with one of the peer's
+        own ports.
 
         Raises:
             PermissionError: An address is not allowed.
@@ -137,14 +142,14 @@ class ClusterPortMap:
             upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
             if scope not in {_local_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
                 reason = (
-                    f"a {scope} address, but {upstream_host} does not; if that is intended, give the upstream such an "
-                    "address"
+                    f"a {scope} address, but the upstream {upstream_host} does not; to allow this, give the "
+                    f"upstream a {scope} address too"
                 )
             elif port in self.spec.closed:
                 reason = "a port of this peer itself"
             else:
                 continue
-            self.report_problem(f"the server {format_address(str(host), int(port))} is not relayed to: it has {reason}")
+            self.report_problem(f"refusing to relay to {format_address(str(host), int(port))}: it has {reason}")
             raise PermissionError(reason)
 
     def report_problem(self, problem: str) -> None:
@@ -174,7 +179,11 @@ class ClusterPortMap:
             try:
                 await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced)
             except RaftchaosError as error:
-                log.error("the ports of the cluster %s may change at a restart: %s", self.spec.name, error)
+                log.error(
+                    "cannot save the ports of the cluster %s, so they may change after a restart: %s",
+                    self.spec.name,
+                    error,
+                )
 
 
 def _local_scope(host: str) -> str | None:
@@ -204,7 +213,7 @@ class _TappedTransport:
 
 
 class AddressRewritingLayer(asyncio.Protocol):
-    """A protocol layer between the event loop and a connection's endpoint, in the same position as TLS."""
+    """A protocol layer between the event loop and a connection's endpoint, like a TLS layer."""
 
     def __init__(self, endpoint: SocketEndpoint, cluster: ClusterPortMap, host: str) -> None:
         """Wrap the endpoint of the socket that leads to the server at `host`."""

@@ -1,4 +1,4 @@
-"""A proxied connection, which feeds socket events to its engine and executes the commands that it returns.
+"""A proxied connection, which feeds socket events to its engine and executes the engine's commands.
 
 Data takes one of three routes. Small messages usually take a *fast path*, on which the engine catches up later
 (`raftchaos.proxy.runtime.fast_path`). Bulk transfers are *spliced* from socket to socket inside the kernel
@@ -71,7 +71,7 @@ class ProxyConnectionOwner(Protocol):
         ...
 
     def check_lease(self, now: float) -> None:
-        """Revert the faults of the process whose lease has expired."""
+        """Revert all faults whose lease has expired."""
         ...
 
     def on_connection_opened(self, connection: ProxyConnection) -> list[Command]:
@@ -445,7 +445,7 @@ class ProxyConnection:
         self.execute(self.engine.on_error(DOWNSTREAM, self._owner.now(), CloseMode.CLOSE))
 
     def _count_unreachable(self) -> None:
-        """Count the request that fails, based on whatever the client has already sent."""
+        """Count a failed request for an unreachable service, based on whatever the client has already sent."""
         stats = self._stats
         self._fast_path.catch_up()
         for data in filter(None, self._early_data):

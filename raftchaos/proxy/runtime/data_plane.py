@@ -36,7 +36,7 @@ from raftchaos.proxy.stats.effects import Effects
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
-"""The size at which a response takes no further traffic bucket, because the next one might not fit into the frame."""
+"""The response size at which no more traffic buckets are added, because the next one might not fit into the frame."""
 
 
 class DataPlane:
@@ -77,11 +77,11 @@ class DataPlane:
         if existing is not None:
             sock.close()
             if existing.spec != spec:
-                raise UsageError(f"proxy {spec.name} exists with other values")
+                raise UsageError(f"proxy {spec.name} already exists with different settings")
             return format_address(*existing.sock.getsockname()[:2])
         if len(self.proxies) >= limits.MAX_PROXIES:
             sock.close()
-            raise UsageError(f"there are {limits.MAX_PROXIES} proxies, which is the maximum")
+            raise UsageError(f"the limit of {limits.MAX_PROXIES} proxies has been reached")
         shared_clusters = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
         try:
             cluster = (
@@ -119,7 +119,7 @@ class DataPlane:
             self._schedule_lease_expiry()
 
     def set_faults(self, specs: Sequence[FaultSpec]) -> Mapping[str, str]:
-        """Make these the only active faults. Return the reason for each refused fault, by key."""
+        """Replace all active faults with `specs`. Return the reason for each refused fault, by key."""
         for spec in specs:
             self.aggregator.register_fault(spec.key, spec.fault)
         try:
@@ -179,8 +179,8 @@ class DataPlane:
                 self.buckets_dropped += 1
             now = self.clock.boot()
             resets = self.reset_counter.take_new()
-            waited = {name: proxy.poll_second(now, resets) for name, proxy in self.proxies.items()}
-            bucket = self.aggregator.close_second(second, self.fault_table.effects(), waited)
+            pending_ages = {name: proxy.poll_second(now, resets) for name, proxy in self.proxies.items()}
+            bucket = self.aggregator.close_second(second, self.fault_table.effects(), pending_ages)
             arrivals = {name: proxy.take_arrivals() for name, proxy in self.proxies.items()}
             bucket.arrivals = {name: counts for name, counts in arrivals.items() if counts is not None}
             bucket.open_connections = sum(proxy.long_lived_connections for proxy in self.proxies.values())

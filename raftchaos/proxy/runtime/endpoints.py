@@ -128,7 +128,7 @@ class SocketEndpoint(asyncio.Protocol):
             self._handler.on_disconnected(self._direction)
 
     def _read_remaining(self) -> None:
-        """Read the data left in a broken socket. If a write broke it, the last data received has not been read yet."""
+        """Read the data left in a broken socket. After a failed write, received data may still be unread."""
         if self.transport is None or not is_raw_transport(self.transport):
             return
         with contextlib.suppress(OSError):

@@ -3,12 +3,12 @@
 A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
 read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.
 
-Without faults, `FastPath` forwards data at once and only notes each pair of a client read and a service read.
+Without faults, `FastPath` forwards data at once and only records each pair of a client read and a service read.
 `ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each between system calls. Simple
 exchanges are only counted, and other pairs are replayed to the engine in order.
 
-Before any other event, the fast path *catches up*: it replays everything that it has noted. The engine has no clock, so
-it ends up in the same state as if it had seen the data on arrival.
+Before any other event, the fast path *catches up*: it replays everything that it has recorded. The engine has no clock,
+so it ends up in the same state as if it had seen the data on arrival.
 
 `DelayFastPath` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`.
 """
@@ -182,7 +182,7 @@ class DelayFastPath:
         self._request = self._response = b""
 
     def hand_over(self) -> None:
-        """Replay everything that the engine has not seen. It then sees all data until the next simple request."""
+        """Replay unseen data to the engine, which then handles all data until the next simple request."""
         request = self._request
         response = self._response
         held = self._held_chunks
@@ -277,7 +277,7 @@ class FastPath:
         """Whether the bytes of the connection are no longer parsed."""
 
     def try_request(self, data: bytes, now: float) -> bool:
-        """Note data from the client and return True to have it forwarded, or False if the engine must see it."""
+        """Record client data and return True to have it forwarded, or False if the engine must see it."""
         if len(data) >= MAX_FAST_PATH_BYTES:
             return False
         if self.is_idle and self._pending_request is None:
@@ -291,7 +291,7 @@ class FastPath:
         return self.is_opaque
 
     def try_response(self, data: bytes, now: float) -> bool:
-        """Note data from the service and return True to have it forwarded, or False if the engine must see it."""
+        """Record service data and return True to have it forwarded, or False if the engine must see it."""
         if len(data) >= MAX_FAST_PATH_BYTES:
             return False
         request = self._pending_request
@@ -309,7 +309,7 @@ class FastPath:
         return self.is_opaque
 
     def catch_up(self) -> None:
-        """Replay all noted data to the engine, and disable the fast path until the next `refresh`."""
+        """Replay all recorded data to the engine, and disable the fast path until the next `refresh`."""
         if self._batch.pairs:
             self._batch.flush()
         if self._pending_request is not None:
@@ -340,5 +340,5 @@ class FastPath:
                 self._owner.execute(self._engine.replay_forwarded(direction, data, at))
             self.refresh()
         except Exception:  # A bug on one connection must not stop the rest of the batch.
-            log.exception("a connection could not be followed")
+            log.exception("closing a connection after an error while parsing its traffic")
             self._owner.abort()

@@ -183,7 +183,7 @@ class FaultTable:
         self._begin(spec, set(proxies), now)
 
     def replace_all(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
-        """Make these the only active faults. Those that are already active continue unchanged.
+        """Replace all active faults with `specs`. Faults that are already active continue unchanged.
 
         Return the reason for each fault that could not be injected, by key.
         """
@@ -209,7 +209,7 @@ class FaultTable:
         return {key: self._ended_effects.get(key, {}) for key in keys}
 
     def forget(self, key: str) -> None:
-        """Discard the effect of an ended fault."""
+        """Discard the effect counters of a fault that has ended."""
         self._ended_effects.pop(key, None)
 
     def on_proxy_removed(self, proxy: str) -> None:
@@ -228,7 +228,7 @@ class FaultTable:
         if previous is not None and previous.spec.is_same_fault(spec):
             return
         if spec.key in self._ended_keys:
-            raise FaultRefused(f"{spec.key} is over; a fault does not begin twice")
+            raise FaultRefused(f"{spec.key} has already ended and cannot be injected again")
         if spec.proxy not in proxies:
             raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
         fault_class = self._fault_classes.get(spec.fault)
@@ -242,7 +242,7 @@ class FaultTable:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays = self._delays
         fault.spared_probes = spec.spares
-        # The old fault ends after the new one has started, and hands it its queued data.
+        # The old fault ends after the new one has started, so that the new one receives the queued data.
         if previous is not None:
             previous.fault.on_replaced()
             self._active[_REPLACED_KEY] = self._active.pop(key)

@@ -130,7 +130,7 @@ class ProxyListener:
         return self._protocol_factory()
 
     async def stop(self) -> None:
-        """Stop accepting connections. If the socket is listening, it continues to listen."""
+        """Stop accepting connections. The socket keeps listening, so new clients wait in its backlog."""
         if self._reopen_task is not None:
             self._reopen_task.cancel()
             await asyncio.gather(self._reopen_task, return_exceptions=True)
@@ -203,7 +203,7 @@ class ProxyListener:
     ) -> bool:
         """Serve a connection from `accept_pending`, optionally with a different protocol factory.
 
-        Return False if the client disconnects during the handshake, as clients do that reject the certificate.
+        Return False if the client disconnects during the handshake, for example because it rejects the certificate.
         """
         delay, override_tls = override
         tls = override_tls or self._tls
@@ -238,7 +238,7 @@ class ProxyListener:
         """Set SO_REUSEADDR (see socket(7)).
 
         It must be off while the socket is not listening, or any server could take the port. It must be on to listen
-        again, or the open connections on the port would prevent that.
+        again, or the open connections on the port would make listen(2) fail.
         """
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, enabled)
 
@@ -250,7 +250,7 @@ class ProxyListener:
             try:
                 await self.start()
             except OSError as error:
-                log.error("the proxy cannot listen again: %s", error)
+                log.error("cannot reopen the proxy's port: %s", error)
                 await asyncio.sleep(_LISTEN_RETRY_SECONDS)
         if not self._should_listen:
             self._stop_listening()

@@ -190,17 +190,17 @@ class ProxyServer:
             try:
                 connection.set_faults(faults, now)
             except Exception:  # A bug on one connection must not keep the change from the others.
-                log.exception("the faults on a connection could not be changed, it is closed")
+                log.exception("closing a connection after an error while changing its faults")
                 connection.abort()
 
     def _update_listener(self) -> None:
-        """Set the mode of the listener. The port closes once each fault that refuses all clients has reset one."""
-        refusing = self._refusing_faults()
-        self._is_port_closed = bool(refusing) and all(fault.may_close_port for fault in refusing)
+        """Set the mode of the listener. The port closes once each `connection_refused` fault has reset a client."""
+        refusing_faults = self._refusing_faults()
+        self._is_port_closed = bool(refusing_faults) and all(fault.may_close_port for fault in refusing_faults)
         on_pending: Callable[[], None] | None
         if self._is_port_closed:
             on_pending = None
-        elif refusing:
+        elif refusing_faults:
             on_pending = self._refuse_waiting_clients
         elif self._handshake_overrides or self._reads_client_hello:
             on_pending = self._accept_manually
@@ -282,7 +282,8 @@ class ProxyServer:
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
         """Record whether a departed client trusted the proxy's certificate.
 
-        Pools also close connections that they never used. That is not a rejection if the client has another in use.
+        Pools also close connections that they never used. An unused connection does not count as a rejection if the
+        same client is using another one.
         """
         if self._pinning_detector is None:
             return
@@ -305,13 +306,13 @@ class ProxyServer:
     def _refuse_waiting_clients(self) -> None:
         """Reset and count the clients that are waiting, which then allows the port to close."""
         self.check_lease(self.now())
-        refusing = self._refusing_faults()
-        count, refused_sockets = self._listener.accept_for_reset() if refusing else (0, [])
+        refusing_faults = self._refusing_faults()
+        count, refused_sockets = self._listener.accept_for_reset() if refusing_faults else (0, [])
         if count:
             self._shared.reset_counter.exclude(count)
             self.stats.connections += count
             self._record_unserved(count)
-            for fault in refusing:
+            for fault in refusing_faults:
                 fault.record_resets(count)
             self._update_listener()
         for sock in refused_sockets:  # This comes last, so that a client that retries finds the port closed.
@@ -329,7 +330,7 @@ class ProxyServer:
         self._count_refused(resets)
         self.long_lived_connections = sum(self._connections.values())
         self._connections = dict.fromkeys(self._connections, True)
-        return [waited for connection in self._connections if (waited := connection.poll_unanswered(now))]
+        return [age for connection in self._connections if (age := connection.poll_unanswered(now))]
 
     def _count_refused(self, resets: int) -> None:
         new_connections = self.stats.connections - self._previous_connection_total
@@ -342,7 +343,7 @@ class ProxyServer:
     def take_arrivals(self) -> tuple[int, int] | None:
         """Return the numbers of new requests and connections since the last call, or None while the port is closed.
 
-        If there was no new connection, data from clients on existing ones counts as one.
+        If clients sent data but opened no new connection, the number of connections is reported as 1.
         """
         stats = self.stats
         previous_totals = self._previous_arrival_totals

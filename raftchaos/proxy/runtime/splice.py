@@ -75,7 +75,7 @@ class SplicePoller:
             OSError: There are too many splices, or no suitable pipe is available.
         """
         if len(self._callbacks) >= _MAX_SPLICES:
-            raise OSError("the limit of spliced streams is reached")
+            raise OSError("too many streams are being spliced")
         with contextlib.ExitStack() as cleanup:
             pipe_read_fd, pipe_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
             cleanup.callback(os.close, pipe_read_fd)
@@ -107,7 +107,7 @@ class SplicePoller:
 
 
 class Splice:
-    """A direction of a connection whose data the kernel is moving. The owner must not read the source meanwhile.
+    """One direction of a connection, relayed inside the kernel. The owner must not read the source meanwhile.
 
     The splice watches the sink while the pipe holds data, and the source while the pipe is empty.
     """
@@ -210,7 +210,7 @@ class ConnectionSplicer:
     def try_splice(self, direction: int, data: bytes) -> bool:
         """Start splicing with `data` if that is possible and worthwhile, and return whether it started.
 
-        It is not possible while earlier data is waiting in the write buffer, because that data must be sent first.
+        Splicing cannot start while earlier data is waiting in the write buffer, because that data must be sent first.
         """
         source = self._endpoints[direction].transport
         sink = self._endpoints[1 - direction].transport

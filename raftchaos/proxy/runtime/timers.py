@@ -116,5 +116,5 @@ class TimerHeap:
             try:
                 callback(self._now())
             except Exception:  # A bug on one connection must not block the other timers.
-                log.exception("a connection could not be woken")
+                log.exception("a connection's timer callback failed")
         self._arm(self._heap[0][0] if self._heap else _NEVER)

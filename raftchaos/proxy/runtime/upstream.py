@@ -92,7 +92,7 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
     """
     destination = _destination_before_nat(client) if outgoing else client.getsockname()
     if destination[1] != port:  # The proxy would connect to itself in an endless loop.
-        raise ConnectionRefusedError("the client has called the proxy's own port")
+        raise ConnectionRefusedError("the client connected directly to the proxy's own port")
     sock = _socket_in_namespace_of(client)
     try:
         sock.setblocking(False)
@@ -124,7 +124,7 @@ def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
     own_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         if libc.setns(target_namespace, _CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "the network namespace of the pod cannot be entered")
+            raise OSError(ctypes.get_errno(), "cannot enter the pod's network namespace")
         try:
             return socket.socket(other.family, socket.SOCK_STREAM)
         finally:

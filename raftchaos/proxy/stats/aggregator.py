@@ -1,8 +1,8 @@
 """Aggregates the counters of all proxies into one traffic bucket per second.
 
 A traffic bucket (`raftchaos.core.stats.traffic_bucket`) holds the request counts, errors and latency histograms of one
-second. The aggregator also keeps running totals since the start of the process. Both limit the number of distinct
-names, and count the rest as `OTHER`.
+second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
+number of distinct names, and count the rest as `OTHER`.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class TrafficAggregator:
         self.traffic = TrafficTotals()
         """The totals of all buckets so far."""
         # For each endpoint with its own entry in `traffic.affected`, the last second in which a fault affected it.
-        self._last_touched_at: dict[str, int] = {}
+        self._last_affected_at: dict[str, int] = {}
         self._operation_last_seen_at: dict[tuple[str, str], int] = {}  # The key is the proxy and the operation's name.
 
     def counters_for(self, name: str) -> SecondCounters:
@@ -63,21 +63,21 @@ class TrafficAggregator:
         self._fault_types[key] = fault_type
 
     def close_second(
-        self, at: int, effects: Mapping[str, Effects], waited: Mapping[str, Sequence[float]] | None = None
+        self, at: int, effects: Mapping[str, Effects], pending_ages: Mapping[str, Sequence[float]] | None = None
     ) -> TrafficBucket:
         """Return the bucket of the second that has just ended, and reset the counters.
 
         Args:
             at: The wall-clock time at which the second began.
             effects: The cumulative effects of all faults, by key.
-            waited: For each proxy, the seconds for which the oldest request of each connection has been unanswered.
+            pending_ages: For each proxy, the age in seconds of the oldest unanswered request of each connection.
         """
         bucket = TrafficBucket(at)
         endpoints: dict[str, OutcomeCounts] = {}
         groups: dict[bool, OutcomeCounts] = {}
         operations: list[Operation] = []
         for name, counts in self._counters_by_proxy.items():
-            self._add_proxy(bucket, name, counts, (waited or {}).get(name, ()))
+            self._add_proxy(bucket, name, counts, (pending_ages or {}).get(name, ()))
             opaque = {
                 f"{protocol.upper()} {name}": outcomes for protocol, outcomes in counts.opaque.items() if outcomes
             }
@@ -86,7 +86,7 @@ class TrafficAggregator:
             for sampled, outcomes in counts.by_sample_membership.items():
                 _merge_outcomes(groups.setdefault(sampled, defaultdict(int)), outcomes)
             for endpoint, count in counts.touched.items():
-                self._update_touched_totals(endpoint, count, at)
+                self._update_affected_totals(endpoint, count, at)
             operations += (
                 Operation(name, operation_name, *_summarize(outcomes))
                 for operation_name, outcomes in counts.operations.items()
@@ -103,7 +103,9 @@ class TrafficAggregator:
         bucket.unsampled = bucket.counts.get("type", {}).get(REQUEST, (0, 0))[0] - len(bucket.samples)
         return bucket
 
-    def _add_proxy(self, bucket: TrafficBucket, name: str, counts: SecondCounters, waited: Sequence[float]) -> None:
+    def _add_proxy(
+        self, bucket: TrafficBucket, name: str, counts: SecondCounters, pending_ages: Sequence[float]
+    ) -> None:
         """Add the requests of one proxy to the bucket."""
         http_outcomes: OutcomeCounts = defaultdict(int)
         for outcomes in counts.by_endpoint.values():
@@ -128,8 +130,8 @@ class TrafficAggregator:
         for protocol, count in counts.upgrades.items():
             _add_count(bucket, "type", CONNECTION_EVENT_TYPE, count)
             _add_count(bucket, "protocol", protocol, count)
-        if requests or waited:
-            totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(waited))
+        if requests or pending_ages:
+            totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(pending_ages))
             if len(bucket.proxies) < limits.MAX_PROXIES:  # The counts may include proxies that were just removed.
                 bucket.proxies[name] = totals
             bucket.waiting = bucket.waiting.plus(totals.waiting)
@@ -145,22 +147,22 @@ class TrafficAggregator:
         if ALL_ENDPOINTS in bucket.latencies:
             traffic.observed.merge(bucket.latencies[ALL_ENDPOINTS])
 
-    def _update_touched_totals(self, endpoint: str, count: int, at: int) -> None:
+    def _update_affected_totals(self, endpoint: str, count: int, at: int) -> None:
         """Add to the total of affected requests for an endpoint.
 
         If all entries are taken, a new endpoint evicts one that has been idle for long enough, or else counts as
         `OTHER`.
         """
         affected = self.traffic.affected
-        last_touched_at = self._last_touched_at
-        if endpoint not in last_touched_at and len(last_touched_at) >= limits.MAX_ENDPOINT_SERIES:
-            idlest = min(last_touched_at, key=last_touched_at.__getitem__)
-            if at - last_touched_at[idlest] < limits.EVENT_NAME_IDLE_TIMEOUT:
+        last_affected_at = self._last_affected_at
+        if endpoint not in last_affected_at and len(last_affected_at) >= limits.MAX_ENDPOINT_SERIES:
+            longest_idle = min(last_affected_at, key=last_affected_at.__getitem__)
+            if at - last_affected_at[longest_idle] < limits.EVENT_NAME_IDLE_TIMEOUT:
                 endpoint = OTHER
             else:
-                del last_touched_at[idlest], affected[idlest]
+                del last_affected_at[longest_idle], affected[longest_idle]
         if endpoint != OTHER:
-            last_touched_at[endpoint] = at
+            last_affected_at[endpoint] = at
         affected[endpoint] = affected.get(endpoint, 0) + count
 
     def _add_operations(self, bucket: TrafficBucket, operations: Sequence[Operation]) -> None:

@@ -33,7 +33,7 @@ class CommandTimer:
 
         `name` must not contain any values from the request. An empty name marks a request that gets a response but is
         not counted. Beyond `limits.MAX_PIPELINED_REQUESTS` pending requests, new ones are merged into the last entry:
-        they share its time, and the entry loses its name if theirs differs.
+        they share its arrival time, and the entry is renamed to `OTHER_OPERATIONS` if the names differ.
         """
         if len(self.pending) < limits.MAX_PIPELINED_REQUESTS:
             self.pending.append((name, self.now, 1))
@@ -56,7 +56,8 @@ class CommandTimer:
     def on_sent(self, now: float, *, everything: bool) -> None:
         """Record the latencies of the responses that are being sent to the client.
 
-        These are all responses so far if `everything` is true, and otherwise the oldest ones that arrived together.
+        If `everything` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses that
+        arrived at the same time is recorded.
         """
         responses = self._unsent_responses
         oldest_arrival = responses[0][3] if responses else 0.0

@@ -137,7 +137,7 @@ class SecondCounters:
     def record_unserved(self, *, http: bool) -> None:
         """Record a failure for a connection that was ended before its client had sent anything.
 
-        If `http` is true, the proxy has seen HTTP requests before, so the failure counts as one.
+        If `http` is true, the proxy has seen HTTP requests before, so the failure counts as a failed HTTP request.
         """
         if http:
             self.record_request(_UNKNOWN_REQUEST, 0, 0.0)
@@ -234,7 +234,7 @@ class ProxyCounters:
         self.distrusted = 0
         """The number of handshakes that a client aborted because it rejected the proxy's certificate."""
         self.unread = 0
-        """The number of connections from such clients that were passed through without decryption."""
+        """The number of connections relayed without decryption because their client rejects the certificate."""
         self.bytes_up = 0
         self.bytes_down = 0
         self.upstream_errors = 0

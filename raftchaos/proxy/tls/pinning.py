@@ -1,4 +1,4 @@
-"""Detection of clients that reject the proxy's certificate, typically because they pin the server's.
+"""Detection of clients that reject the proxy's certificate, typically because they pin the real server's certificate.
 
 The connections of such a client are passed through without decryption for `limits.TLS_PASSTHROUGH_SECONDS` seconds.
 """

@@ -3,8 +3,8 @@
 The ClientHello is the first message of a handshake and is not encrypted (RFC 8446, 4.1.2, and RFC 6066, 3). It provides
 the server name (SNI) and a fingerprint of the client, from which the proxy decides whether to terminate TLS.
 
-`PassthroughRelay` forwards the connections for which it does not, such as a pod's calls to other hosts and those of
-clients that reject the proxy's certificate.
+`PassthroughRelay` forwards the connections whose TLS is not terminated, such as a pod's calls to other hosts and the
+connections of clients that reject the proxy's certificate.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ async def peek_client_hello(client: socket.socket) -> ClientHello:
 
 
 class PassthroughRelay:
-    """Relays connections without inspecting them. They outlive the proxy that accepted them."""
+    """Relays connections without inspecting them. A relayed connection outlives the proxy that accepted it."""
 
     def __init__(self) -> None:
         self._relays: set[asyncio.Task[None]] = set()

@@ -63,7 +63,7 @@ class StartTlsSession:
         Afterward, `take_client_output` returns any reply to the client.
 
         Raises:
-            ssl.SSLError: TLS has failed, or the login is too long.
+            ssl.SSLError: TLS has failed, or the login data is too large.
         """
         if self._tls is not None:
             self._incoming.write(data)
@@ -72,14 +72,14 @@ class StartTlsSession:
             return data
         self._client_buffer += data
         if len(self._client_buffer) > _MAX_LOGIN_PACKET_BYTES + limits.PROXY_BUFFER_BYTES:
-            raise ssl.SSLError("the login is too long")
+            raise ssl.SSLError("the login data is too large")
         return self._client_handler()
 
     def from_server(self, data: bytes) -> bytes:
         """Consume plaintext from the server, and return the bytes for the client.
 
         Raises:
-            ssl.SSLError: TLS has failed, or the login is too long.
+            ssl.SSLError: TLS has failed, or the login data is too large.
         """
         if self._server_handler is not None:
             self._server_buffer += data
@@ -214,7 +214,7 @@ def _first_mysql_packet(data: bytes) -> bytearray | None:
     """
     size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
     if size > _MAX_LOGIN_PACKET_BYTES:
-        raise ssl.SSLError("the login is too long")
+        raise ssl.SSLError("the login data is too large")
     return bytearray(data[:size]) if len(data) >= size else None
 
 

@@ -56,7 +56,7 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         file = tmp_path / "cluster-db.msgpack"
         await until(lambda: (read_record(file, CLUSTER_SERVERS, AnnouncedServers) or AnnouncedServers()).problems, 60)
         records = await proxies.records()
-        assert "the server a:1 got no proxy" in records[0].problems[0]
+        assert "the server a:1 has no proxy" in records[0].problems[0]
         assert [(one.name, one.upstream) for one in records] == [("db", true), ("db-1", "z:1"), ("db-2", true)]
 
         assert plane.pid is not None
@@ -135,6 +135,6 @@ async def test_a_server_elsewhere_announces_nothing_that_only_this_machine_reach
     found = socket.getaddrinfo(near, 6379)
     await cluster.check_addresses("192.0.2.1", socket.getaddrinfo("192.0.2.2", 6379))
     await cluster.check_addresses(near, found)
-    with pytest.raises(PermissionError, match=r"but 192\.0\.2\.1 does not"):
+    with pytest.raises(PermissionError, match=r"but the upstream 192\.0\.2\.1 does not"):
         await cluster.check_addresses("192.0.2.1", found)
     await cluster.wait_until_saved()

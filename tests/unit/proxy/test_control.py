@@ -153,7 +153,7 @@ async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDrive
                 await client.call(do, what)
         with socket.socket() as unbound, pytest.raises(Refused, match="not a listening TCP socket"):
             await client.call_with_fds("add_proxy", proxy, str, [unbound.fileno()])
-        with pytest.raises(Refused, match="other values"), listener() as sock:
+        with pytest.raises(Refused, match="different settings"), listener() as sock:
             await world.process.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
         await client.inject(good)
         await client.inject(good)
@@ -165,7 +165,7 @@ async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDrive
 
 async def test_a_revert_that_overtakes_its_injection_wins(world: ProxyProcessDriver, socket_path: Path) -> None:
     assert revert(socket_path, "late") == {}
-    with pytest.raises(FaultRefused, match="is over"):
+    with pytest.raises(FaultRefused, match="has already ended"):
         await world.process.inject(FaultSpec("late", "http_error", "web", {}, 1, boot_time() + 60))
 
 
@@ -197,7 +197,7 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
         assert (await client.effects())["a"]["touched"] == 2, "what stays keeps its counters"
         assert "lease ended" in (await client.set_faults([spec("d", lease_end=boot_time() - 1)]))["d"]
         assert (await client.hello()).faults == []
-        assert await client.set_faults([spec("a")]) == {"a": "a is over; a fault does not begin twice"}
+        assert await client.set_faults([spec("a")]) == {"a": "a has already ended and cannot be injected again"}
         await client.forget("a")
         assert "a" not in await client.effects()
 

@@ -210,7 +210,7 @@ async def test_a_lease_that_has_ended_is_not_extended(world: ProxyProcessDriver)
     await asyncio.sleep(await lease_end(world) - boot_time() + 0.05)
     world.process.set_lease(boot_time() + 60)
     assert (await world.get())[0] == 200
-    with pytest.raises(FaultRefused, match="is over"):
+    with pytest.raises(FaultRefused, match="has already ended"):
         await world.process.inject(FaultSpec(run, "http_error", "web", {}, 7, boot_time() + 60))
     with pytest.raises(FaultRefused, match="lease ended"):
         await world.inject("http_error", lease=-1)

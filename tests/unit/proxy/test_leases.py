@@ -28,7 +28,7 @@ def test_each_lease_ends_what_stands_under_it() -> None:
     assert table.expire(104.0)
     assert (table.keys(), table.next_expiry) == (["own"], 110.0)
     table.extend_lease(120.0, 104.0)
-    with pytest.raises(FaultRefused, match="is over"):
+    with pytest.raises(FaultRefused, match="has already ended"):
         table.inject(spec("run", 120.0, NODE_LEASE), ["web"], 104.0)
     table.extend_lease(130.0, 111.0, MAIN_LEASE)
     assert table.keys() == [], "a lease that has ended is not extended"

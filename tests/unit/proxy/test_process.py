@@ -215,6 +215,8 @@ async def test_what_the_process_says_its_main_says(world: ProxyProcessDriver, ca
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
         stranger.connect(world.process.socket_path)
         stranger.sendall(b"\xff" * 64)
-        await until(lambda: any("a control connection was closed" in record.message for record in caplog.records))
-    (said,) = (record for record in caplog.records if "a control connection was closed" in record.message)
+        await until(
+            lambda: any("closing a control connection after an error" in record.message for record in caplog.records)
+        )
+    (said,) = (record for record in caplog.records if "closing a control connection after an error" in record.message)
     assert (said.levelname, getattr(said, "component", "")) == ("WARNING", "proxy")

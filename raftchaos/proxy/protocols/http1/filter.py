@@ -248,7 +248,7 @@ class Http1Filter(Http1Tracker):
             self._resume_requests(now, out)
 
     def _has_reply_pending(self) -> bool:
-        """Return whether the client's next data is a local reply or a frame that a fault has delayed."""
+        """Return whether the next data to send to the client is a local reply or a frame that a fault has delayed."""
         if self._filter is not None:
             return self.pending_replies > 0
         return bool(self._exchanges) and self._exchanges[0].local_reply is not None and not self.closing
@@ -418,10 +418,10 @@ class Http1Filter(Http1Tracker):
         while self.delivering and (oldest_queued is None or oldest_queued.number > self.delivering[0].number):
             exchange = self.delivering.popleft()
             self._record_outcome(exchange, exchange.status, now - exchange.started_at)
-            self._count_touched(exchange)
+            self._count_if_affected(exchange)
 
-    def _count_touched(self, exchange: Exchange) -> None:
-        """Count the request as touched if a fault acted on it, or on all bytes of the connection."""
+    def _count_if_affected(self, exchange: Exchange) -> None:
+        """Count the request as affected if a fault acted on it, or on all bytes of the connection."""
         if exchange.touched or self._has_byte_toxic:
             self._stats.current_second.record_touched(exchange.head)
 
@@ -429,7 +429,7 @@ class Http1Filter(Http1Tracker):
         """Record the unfinished exchanges of a closed connection, and release its references."""
         for exchange in (*self.delivering, *self._exchanges):
             self._record_incomplete(exchange)
-            self._count_touched(exchange)
+            self._count_if_affected(exchange)
         self.delivering.clear()
         if self._pipeline.opaque_timer is not None:
             self._pipeline.opaque_timer.abandon_request()

@@ -222,7 +222,7 @@ class RequestReader:
             self._awaits_continue = False
             if self.current.status and self.current.local_reply is None:
                 raise AmbiguousLengthError(
-                    "a request was refused before its body: what follows may be that, or the next one"
+                    "the request was rejected before its body, so the next bytes may be the body or a new request"
                 )
         end = self.body.consume(data, position)
         done = self.body.done
@@ -252,19 +252,19 @@ class RequestReader:
         self._scanned_bytes = 0
         if head_end is None:
             if not may_begin_request(data[position:]):
-                raise HttpParseError("no request")
+                raise HttpParseError("not an HTTP request")
             if len(data) - position > limits.PROXY_BUFFER_BYTES:
-                raise HeadTooLongError("no end of a head")
+                raise HeadTooLongError("the message head is too long")
             return None, position
         end = head_end.end()
         raw_head = data[position:end]
         unconfirmed = self._unconfirmed
         self._unconfirmed = None
         if unconfirmed is not None and not unconfirmed.status and unconfirmed.local_reply is None:
-            raise AmbiguousLineEndingError("more after a head whose end the service may not have seen")
+            raise AmbiguousLineEndingError("data follows an unanswered request with bare LF line endings")
         head = parse_request(raw_head)
         if not head.well_formed and len(data) - end > head.length:
-            raise AmbiguousLineEndingError("more after a head whose end the service may not see")
+            raise AmbiguousLineEndingError("data follows a request with bare LF line endings")
         self.current = exchange = Exchange(self.count, head)
         if not head.well_formed:
             self._unconfirmed = exchange
@@ -393,9 +393,9 @@ class ResponseReader:
         head_end = HEAD_END.search(data, position)
         if head_end is None:
             if not _VERSION_PREFIX.startswith(data[position : position + len(_VERSION_PREFIX)]):
-                raise HttpParseError("no response")
+                raise HttpParseError("not an HTTP response")
             if len(data) - position > limits.PROXY_BUFFER_BYTES:
-                raise HeadTooLongError("no end of a head")
+                raise HeadTooLongError("the message head is too long")
             return None, position
         raw_head = data[position : head_end.end()]
         return self._start_response(parse_response(raw_head), raw_head), head_end.end()

@@ -8,7 +8,7 @@ The parser rejects any head whose framing two implementations could interpret di
 part of one for the server.
 
 A message is *simple* if it has at most one Content-Length and no other field that affects framing, expectations or
-upgrades. Nearly all messages are, and one regular expression recognizes them.
+upgrades. Nearly all messages are simple, and one regular expression recognizes them.
 
 The `Body` classes find the end of a message body (RFC 9112, 6 and 7.1).
 """
@@ -172,7 +172,7 @@ def _has_crlf_line_endings(head: bytes) -> bool:
     if len(head.splitlines()) == head.count(b"\r\n") and b"\0" not in head:
         return True
     if head.count(b"\r") != head.count(b"\r\n") or b"\0" in head:
-        raise AmbiguousLineEndingError("a carriage return or a zero within a line")
+        raise AmbiguousLineEndingError("a line contains a bare CR or a NUL byte")
     return False
 
 
@@ -200,7 +200,7 @@ def _parse_framing(head: bytes, lower_head: bytes) -> tuple[bool, int | None]:
         or len(codings) > 1
         or len(set(lengths)) > 1
     ):
-        raise AmbiguousLengthError("an ambiguous content length")
+        raise AmbiguousLengthError("the content length is ambiguous")
     return bool(codings), int(lengths[0]) if lengths else None
 
 
@@ -241,15 +241,15 @@ def _parse_request(head: bytes) -> RequestHead:
         return simple_head
     match = _REQUEST_LINE.match(head)
     if match is None:
-        raise HttpParseError("no request line")
+        raise HttpParseError("invalid request line")
     method, target, version = match.groups()
     lower_head = head.lower()
     well_formed = _has_crlf_line_endings(head)
     chunked, length = _parse_framing(head, lower_head)
     if chunked and (length is not None or version == b"1.0"):
-        raise AmbiguousLengthError("chunked encoding with a content length, or in a version without it")
+        raise AmbiguousLengthError("chunked encoding is combined with Content-Length or with HTTP/1.0")
     if not well_formed and (chunked or (length is not None and b"\r" in head)):
-        raise AmbiguousLineEndingError("a body after lines that end in more than one way")
+        raise AmbiguousLineEndingError("a request with a body has bare LF line endings")
     return RequestHead(
         method=method.decode("ascii"),
         target=target,
@@ -270,7 +270,7 @@ def _parse_response(head: bytes) -> ResponseHead:
         return ResponseHead(int(status), head, False, int(size) if size else None, True)
     match = _STATUS_LINE.match(head)
     if match is None:
-        raise HttpParseError("no status line")
+        raise HttpParseError("invalid status line")
     well_formed = _has_crlf_line_endings(head)
     lower_head = head.lower()
     if b"identity" in lower_head:
@@ -423,14 +423,14 @@ class ChunkedBody:
         for distance_from_end, expected in ((2, b"\r"), (1, b"\n")):  # Each chunk ends in CRLF.
             offset = remaining_before - distance_from_end
             if 0 <= offset < consumed and data[start + offset : start + offset + 1] != expected:
-                raise AmbiguousLengthError("a chunk does not end where its size says")
+                raise AmbiguousLengthError("a chunk's length does not match its declared size")
         if self.data_spans is not None and remaining_before > 2:
             self.data_spans.append((start, start + min(consumed, remaining_before - 2)))
         return start + consumed
 
     def _parse_line(self, line: bytes) -> None:
         if not line.endswith(b"\r\n") or line.count(b"\r") > 1:
-            raise AmbiguousLengthError("an odd line end in a chunked body")
+            raise AmbiguousLengthError("invalid line ending in a chunked body")
         if self._in_trailers:
             self._trailer_bytes += len(line)
             if self._trailer_bytes > limits.MAX_HTTP_HEAD_BYTES:

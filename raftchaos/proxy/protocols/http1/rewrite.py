@@ -12,7 +12,7 @@ from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.protocols.http1.parser import Body, ChunkedBody
 
 FAULT_NAME_HEADER = b"Raftchaos-Fault"
-"""The header field that names the injected fault, if the experiment asks for it."""
+"""The header field that names the injected fault, if the parameter `nameFault` is set."""
 _LAST_CHUNK = b"0\r\n\r\n"
 
 

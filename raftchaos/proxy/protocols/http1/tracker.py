@@ -95,7 +95,7 @@ class Http1Tracker:
         self.delivering: deque[Exchange] = deque()
         """The exchanges whose response has been read completely but may still be queued for the client."""
         self.client_closed_at = 0.0
-        """The time at which the client closed the connection, or 0 if it has not or the server closed first."""
+        """The time at which the client closed the connection, or 0 if it is still open or the server closed first."""
         self.pending_replies = 0
         """The number of local replies, or of frames delayed by the protocol filter, that are yet to be sent."""
         self.sampled: bool | None = None
@@ -162,7 +162,7 @@ class Http1Tracker:
             self._notify_engine()  # The engine then pauses the client at the next event.
 
     def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:
-        """Record a response that was sent to the client completely. Status 0 means that it never will be."""
+        """Record the outcome of a finished exchange. Status 0 means that no complete response was sent."""
         observer = exchange.observer
         if self._abandoned or (observer is not None and self._notify_observer(exchange, observer, status, seconds)):
             return
@@ -209,7 +209,7 @@ class Http1Tracker:
         self._notify_engine()
 
     def skippable_bytes(self, direction: int) -> int:
-        """Return how many bytes may bypass the tracker. The last byte of a body may not, as it ends the message."""
+        """Return how many bytes may bypass the tracker. A body's last byte is excluded, as it ends the message."""
         if self.non_http_counter:
             return self._filter.skippable_bytes(direction) if self._filter is not None else _UNLIMITED_BYTES
         body = (self._requests if direction == UPSTREAM else self._responses).body
@@ -247,7 +247,7 @@ class Http1Tracker:
         )
 
     def is_opaque(self) -> bool:
-        """Return whether the connection is no longer parsed, so that at most its exchanges are timed."""
+        """Return whether the connection is no longer parsed, apart from timing its exchanges."""
         timer = self._pipeline.opaque_timer
         return (
             bool(self.non_http_counter)

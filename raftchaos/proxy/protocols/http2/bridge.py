@@ -154,7 +154,7 @@ class Http2Bridge(asyncio.Protocol):
             for frame in self._frame_reader.feed(data):
                 output += self._handle_frame(frame)
                 if len(output) + self._transport.get_write_buffer_size() > _MAX_BUFFERED_BYTES:
-                    raise Http2ParseError("the service's response expands too much")
+                    raise Http2ParseError("the service's response is too large after decoding")
         # Http2ParseError is a ValueError.
         except (ValueError, KeyError, struct.error, h11.ProtocolError):
             failed = True
@@ -185,7 +185,7 @@ class Http2Bridge(asyncio.Protocol):
         elif frame.stream_id == self._stream_id and frame.kind == http2_codec.RST_STREAM:
             self._send_windows.pop(self._stream_id, None)
             if self._http1.our_state in (h11.SEND_RESPONSE, h11.SEND_BODY):
-                raise Http2ParseError("the service has cancelled the call")
+                raise Http2ParseError("the service reset the stream")
         elif frame.stream_id == self._stream_id and frame.kind in (http2_codec.HEADERS, http2_codec.DATA):
             return self._translate_response(frame, fields)
         return b""
@@ -221,4 +221,4 @@ class Http2Bridge(asyncio.Protocol):
             self._goaway_received = True
             last_stream_id = int.from_bytes(frame.payload[:4])
             if last_stream_id < self._stream_id:
-                raise Http2ParseError("the service has not accepted the call")
+                raise Http2ParseError("the service sent GOAWAY without processing the request")

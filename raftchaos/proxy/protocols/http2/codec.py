@@ -137,7 +137,7 @@ class FrameReader:
         if kind == DATA:
             return self._start_data_frame(size, flags, stream_id)
         if size > limits.MAX_HTTP_HEAD_BYTES or kind in (PUSH_PROMISE, _CONTINUATION):
-            raise Http2ParseError("a frame that is too large, or where it may not be, or an unsupported server push")
+            raise Http2ParseError("oversized frame, unexpected CONTINUATION frame, or unsupported server push")
         end = offset + _FRAME_HEADER_BYTES + size
         if len(data) < end:
             return None
@@ -149,7 +149,7 @@ class FrameReader:
         """Return the connection preface disguised as a frame of stream 0, which callers relay unchanged."""
         received = self.buffer[: len(self._preface)]
         if not self._preface.startswith(received):
-            raise Http2ParseError("no preface")
+            raise Http2ParseError("invalid connection preface")
         if len(received) < len(self._preface):
             return None
         self._preface = b""
@@ -164,7 +164,7 @@ class FrameReader:
             header_size = _FRAME_HEADER_BYTES + 1
             padding = self._buffer[self._offset + _FRAME_HEADER_BYTES]
             if padding >= size:
-                raise Http2ParseError("more padding than frame")
+                raise Http2ParseError("the padding is longer than the frame")
         self._data_frame = _PartialDataFrame(flags, stream_id, size + _FRAME_HEADER_BYTES - header_size, padding)
         return self._read_data(self._data_frame, header_size)
 
@@ -205,13 +205,13 @@ class FrameReader:
             size = int.from_bytes(data[end : end + 3], "big")
             same_stream = struct.unpack_from(">I", data, end + 5)[0] & _STREAM_ID_MASK == stream_id
             if data[end + 3] != _CONTINUATION or not same_stream or len(block) + size > limits.MAX_HTTP_HEAD_BYTES:
-                raise Http2ParseError("a header block without its end")
+                raise Http2ParseError("a header block is interrupted or too large")
             if len(data) < end + _FRAME_HEADER_BYTES + size:
                 return None
             block += data[end + _FRAME_HEADER_BYTES : end + _FRAME_HEADER_BYTES + size]
             is_complete = bool(data[end + 4] & _END_HEADERS)
             end += _FRAME_HEADER_BYTES + size
-        raise Http2ParseError("a header block in too many frames")
+        raise Http2ParseError("a header block is split into too many frames")
 
 
 def _header_block_fragment(payload: bytes, flags: int) -> bytes:
@@ -223,7 +223,7 @@ def _header_block_fragment(payload: bytes, flags: int) -> bytes:
     if flags & _PRIORITY_FLAG:
         start += _PRIORITY_FIELDS_BYTES
     if start + padding > len(payload):
-        raise Http2ParseError("more padding than frame")
+        raise Http2ParseError("the padding is longer than the frame")
     return payload[start : len(payload) - padding]
 
 

@@ -113,7 +113,7 @@ class Http2Filter(ProtocolFilter):
         self._last_stream_id = stream_id
         if len(self._streams) >= limits.MAX_HTTP2_STREAMS:
             if not self._modified:
-                raise Http2ParseError("more open streams than are followed")
+                raise Http2ParseError("too many open streams to track")
             # REFUSED_STREAM tells the client that it can safely retry (RFC 9113, 8.7).
             self._directions[DOWNSTREAM].enqueue(http2_codec.rst_stream_frame(stream_id, http2_codec.REFUSED_STREAM))
             return None

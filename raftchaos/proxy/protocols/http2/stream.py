@@ -92,7 +92,8 @@ class StreamAction:
         """Return the time at which to forward data that has arrived now.
 
         Args:
-            message_index: The index of the message that the data belongs to or, for the end of the stream, follows.
+            message_index: The index of the message that contains the data. At the end of the stream, this is the index
+                of the last message.
         """
         return now
 

@@ -40,7 +40,7 @@ ID and host length.
 """
 _UNKNOWN_TAG: Final = b"\x7f"  # Clients ignore a field with this tag.
 _MAX_PENDING_RESPONSES_FACTOR: Final = 16  # Parsing stops beyond this multiple of `limits.MAX_PIPELINED_REQUESTS`.
-_NO_VERSION: Final = 99  # Higher than any real version.
+_UNREACHABLE_VERSION: Final = 99  # Higher than any real version.
 
 
 class KafkaAddressRewriter(AddressRewriter):
@@ -65,14 +65,14 @@ class KafkaAddressRewriter(AddressRewriter):
                 if (
                     request is not None
                     and request.expects_response
-                    and request.version >= _MIN_VERSIONS.get(request.key, _NO_VERSION)
+                    and request.version >= _MIN_VERSIONS.get(request.key, _UNREACHABLE_VERSION)
                 ):
                     self._pending[fragment[8:12]] = request
             if len(self._pending) > _MAX_PENDING_RESPONSES_FACTOR * limits.MAX_PIPELINED_REQUESTS:
                 raise ProtocolError
         except ProtocolError:
             self._request_frames = None
-            self.report_problem("a client sent data that is not a Kafka request: it may learn the real addresses")
+            self.report_problem("a client sent an invalid Kafka request, so it may see the brokers' real addresses")
 
     def on_server_data(self, data: bytes) -> bytes:
         splitter = self._response_frames
@@ -99,7 +99,7 @@ class KafkaAddressRewriter(AddressRewriter):
         except ProtocolError:
             self._response_frames = None
             self.report_problem(
-                "a broker sent data that is not a Kafka response: its client may learn the real addresses"
+                "a broker sent an invalid Kafka response, so its client may see the brokers' real addresses"
             )
             output.append(received[consumed:])
         return b"".join(output)
@@ -120,7 +120,7 @@ class KafkaAddressRewriter(AddressRewriter):
         except ProtocolError:
             name = kafka.APIS[request.key].name
             self.report_problem(
-                f"a response to {name}, version {request.version}, cannot be read: clients may bypass the proxy"
+                f"cannot decode a {name} response (version {request.version}), so clients may bypass the proxy"
             )
             return fragment
         fields = message.fields
@@ -150,8 +150,8 @@ class KafkaAddressRewriter(AddressRewriter):
     def _hide_node_endpoints(self, fragment: bytes, remaining_bytes: int) -> bytes:
         """Hold back the tail of a large response, and hide any new leaders in it behind an unknown tag.
 
-        The client has already received the size of the response, so the addresses cannot be replaced. Without them, it
-        sends a Metadata request.
+        The client has already received the size of the response, so the addresses cannot be replaced. A client that
+        gets no addresses sends a Metadata request instead.
         """
         tail_start = max(0, len(fragment) + remaining_bytes - _TAIL_BYTES)
         self.buffer += fragment[tail_start:]

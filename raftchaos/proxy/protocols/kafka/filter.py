@@ -28,7 +28,7 @@ _FIRST_METADATA_VERSION_WITH_IDS: Final = 10
 _MAX_PENDING_RESPONSES_FACTOR: Final = 32
 """The multiple of `limits.MAX_PIPELINED_REQUESTS` at which parsing stops.
 
-One read cannot add that many requests before reading pauses.
+Backpressure normally pauses reading long before this limit is reached.
 """
 
 TOPIC_NAMES: Final[dict[int, bytes]] = {}
@@ -164,7 +164,7 @@ class KafkaFilter(RequestResponseFilter):
         return size if size <= limit else 0
 
     def _match_response(self, response: bytes) -> _PendingResponse | None:
-        """Return the oldest pending response if the frame has its correlation ID, and otherwise None (a SASL token)."""
+        """Return the oldest pending response if its correlation ID matches, or None, as for a SASL token."""
         if not self._pending:
             return None
         pending = self._pending[0]

@@ -364,7 +364,7 @@ _API_NAMES: Final = {
     36: "SaslAuthenticate",
     **{key: api.name for key, api in APIS.items()},
 }
-_NO_OFFSETS: Final = b"\xff" * 16
+_FAILED_PARTITION_OFFSETS: Final = b"\xff" * 16
 """The two offsets of -1 that follow the error code of a failed partition in a Fetch response."""
 _BENIGN_ERROR_CODES: Final = (0, 35, 79)
 """NONE, and the errors that are a normal step of a handshake: UNSUPPORTED_VERSION and MEMBER_ID_REQUIRED."""
@@ -398,7 +398,7 @@ class RequestHeader(NamedTuple):
     api: Api | None
     """The API, or None if this key or version is unknown."""
     expects_response: bool
-    """Whether the broker responds, which it does not for a Produce request with acks=0."""
+    """Whether the broker responds. This is false only for a Produce request with acks=0."""
 
     def read(self, frame: bytes, schema: MessageSchema) -> DecodedMessage:
         """Decode the fields of `schema` from the start of the request's body."""
@@ -428,7 +428,7 @@ class RequestHeader(NamedTuple):
             return False
         if api is PRODUCE and _successful_produce_pattern(self.version).fullmatch(response):
             return False
-        if api is FETCH and _NO_OFFSETS not in response:
+        if api is FETCH and _FAILED_PARTITION_OFFSETS not in response:
             # No partition has failed, but from version 7 there is also a top-level error code.
             header_tag_bytes = 1 if self.version >= FETCH.first_flexible_version else 0
             return self.version >= 7 and not response.startswith(b"\0\0", _FETCH_ERROR_OFFSET + header_tag_bytes)
@@ -482,7 +482,7 @@ def api_name(key: int) -> str:
 
 
 def parse_request_header(frame: bytes) -> RequestHeader | None:
-    """Parse the header at the start of a frame, or return None if it has none, like old clients' SASL tokens."""
+    """Parse the header at the start of a frame, or return None if there is none, as in a raw SASL token."""
     if len(frame) < _CLIENT_ID_OFFSET:
         return None
     key, version, correlation_id, client_id_length = _REQUEST_HEADER.unpack_from(frame, 4)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
 _MAX_PARSED_BYTES: Final = 4 * 1024
-"""The number of bytes that are read of a message, which covers the start of its statement."""
+"""The number of leading bytes of a message that are parsed, enough for the start of a statement."""
 _MAX_MESSAGE_BYTES: Final = 1 << 30
 _MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
 _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
@@ -99,7 +99,7 @@ class BackendFragment(NamedTuple):
 
     data: bytes
     is_error: bool
-    """Whether the bytes are exactly one ErrorResponse. Other fragments contain none, unless it is oversized."""
+    """Whether the bytes are exactly one ErrorResponse. An oversized error is treated as ordinary data."""
 
 
 class BackendReader:
@@ -154,7 +154,7 @@ def _read_length(data: bytes, offset: int) -> int:
 
 
 def is_startup_message(message: FrontendMessage) -> bool:
-    """Return whether this is a StartupMessage, as opposed to a request for encryption that may precede it."""
+    """Return whether this is a StartupMessage, as opposed to an SSLRequest or a GSSENCRequest."""
     return message.kind == b"" and message.body[:2] == b"\0\3"
 
 

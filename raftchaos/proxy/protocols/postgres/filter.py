@@ -170,8 +170,8 @@ class PostgresFilter(RequestResponseFilter):
     def _track_message(self, kind: bytes, body: bytes) -> None:
         """Update the prepared statements and the timer for a message from the client.
 
-        Each Query and each Sync gets one response. All statements before a Sync therefore count as one operation, under
-        the name of the last.
+        Each Query and each Sync gets one response. All statements before a Sync therefore count as one operation, named
+        after the last statement.
         """
         if kind == b"B":  # Bind
             key = body.split(b"\0", 2)[1] if b"\0" in body else b""

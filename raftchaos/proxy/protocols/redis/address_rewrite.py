@@ -208,7 +208,7 @@ class RedisAddressRewriter(AddressRewriter):
         except ProtocolError:
             self._command_reader = None
             self._replies_are_paired = False
-            self.report_problem("a client sent data that is not a Redis command: it may learn the real addresses")
+            self.report_problem("a client sent an invalid Redis command, so it may see the servers' real addresses")
 
     def _on_command(self, command: RedisCommand) -> None:
         words = command.name, command.argument.lower()
@@ -236,7 +236,7 @@ class RedisAddressRewriter(AddressRewriter):
                 )
         except ProtocolError:
             self._reply_reader = None
-            self.report_problem("a server sent data that is not a Redis reply: its client may learn the real addresses")
+            self.report_problem("a server sent an invalid Redis reply, so its client may see the real addresses")
             output += self.flush(), data[consumed:]
         return b"".join(output)
 
@@ -254,7 +254,7 @@ class RedisAddressRewriter(AddressRewriter):
             if len(self.buffer) > self._buffer_limit:
                 if self._buffer_limit > _MAX_UNSOLICITED_BYTES and self._replies_are_paired:
                     self.report_problem(
-                        f"a reply has more than {self._buffer_limit} bytes: its client learns the real addresses"
+                        f"a reply exceeds {self._buffer_limit} bytes, so its client sees the servers' real addresses"
                     )
                 self._buffer_limit = 0
                 data = self.flush()

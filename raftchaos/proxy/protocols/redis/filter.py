@@ -50,7 +50,7 @@ class InjectedReply(NamedTuple):
 
     data: bytes
     replaces_reply: bool = False
-    """Whether the server sends a reply as well, which this one replaces."""
+    """Whether this replaces a reply from the server, as opposed to answering a command that was not forwarded."""
     rewrite: Callable[[bytes], bytes] | None = None
     """If set, computes the reply from the server's complete reply."""
 
