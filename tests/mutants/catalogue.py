@@ -626,14 +626,14 @@ MUTANTS = (
     Mutant(
         "the entry proxy stops issuing trials when they expire",
         "proxy.explore.ingress:SearchEntry.admit",
-        "_until",
+        "_expires_at",
         "unit/proxy/test_explore_entry.py",
         "True",
     ),
     Mutant(
         "the faults of a trial expire",
         "proxy.faults.explore:Explore.active_parts",
-        "_until",
+        "_expires_at",
         "unit/proxy/test_explore_faults.py",
         "True",
     ),
