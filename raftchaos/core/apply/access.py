@@ -1,7 +1,10 @@
-"""Handlers for the commands about tokens, certificate authorities and node certificates.
+"""Handlers for the commands about tokens, certificate authorities (CAs) and node certificates.
 
-A CA is rotated in three commands: `TrustAuthority` adds the new one, `SignWith` makes it the signer once every node
-trusts it, and `DropAuthority` removes the old one once every node has a new certificate.
+An *API token* authenticates a caller, and a *join token* lets a new peer join the cluster. An *incarnation* is one
+start of a peer.
+
+A CA is rotated in three commands: `TrustAuthority` adds the new CA, `SignWith` makes it the signer once every node
+trusts it, and `DropAuthority` removes the old CA once every node has a new certificate.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
     if not problem and not is_name(command.name):
         problem = "invalid token name, expected a DNS label"
     if not problem and command.role not in ASSIGNABLE_ROLES:
-        problem = f"found the role {results.quoted(command.role)}, expected one of {', '.join(ASSIGNABLE_ROLES)}"
+        problem = f"unknown role {results.quoted(command.role)}, expected one of {', '.join(ASSIGNABLE_ROLES)}"
     if problem:
         return results.refuse(results.USAGE, problem)
     now_ms = transaction.context.wall_ms
@@ -47,10 +50,10 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
     valid_tokens = {key: token for key, token in tokens.items() if token.expires_ms > now_ms}
     if command.id in tokens or any(token.name == command.name for token in valid_tokens.values()):
         return results.refuse(
-            results.CONFLICT, f"there is already a token {command.name}", hint=_name_taken_hint(command.name)
+            results.CONFLICT, f"there is already a token named {command.name}", hint=_name_taken_hint(command.name)
         )
     if len(valid_tokens) >= limits.MAX_API_TOKENS:
-        return results.refuse(results.REFUSED, f"there are already {len(valid_tokens)} tokens, the maximum")
+        return results.refuse(results.REFUSED, f"there are already {len(valid_tokens)} tokens, which is the maximum")
     _evict_expired_tokens(tokens, limits.MAX_API_TOKENS)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = ApiToken(
@@ -71,7 +74,7 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
     tokens = {key: token for key, token in transaction.access.joins.items() if key != command.id}
     valid_ids = [key for key, token in tokens.items() if token.expires_ms > now_ms]
     if len(valid_ids) >= limits.MAX_JOIN_TOKENS:
-        return results.refuse(results.REFUSED, f"there are already {len(valid_ids)} join tokens, the maximum")
+        return results.refuse(results.REFUSED, f"there are already {len(valid_ids)} join tokens, which is the maximum")
     _evict_expired_tokens(tokens, limits.MAX_JOIN_TOKENS)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = JoinToken(
@@ -83,9 +86,10 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
 
 
 def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> CommandResult:
-    """Revoke a token by its ID, or all API tokens with a name, and cancel the tasks that they submitted.
+    """Revoke a token by its ID, or all API tokens with a name, and cancel the tasks submitted with them.
 
-    The tasks of a token that merely expires continue, because a clock may be ahead for a while.
+    Expiry alone does not cancel a token's tasks, because a clock that is temporarily ahead can make a token look
+    expired.
     """
     access = transaction.access
     id_or_name = command.id
@@ -124,7 +128,7 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
 
 
 def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken) -> CommandResult:
-    """Check a join token that a peer has proved to hold, and record its use. Expiry is decided by log time."""
+    """Validate the join token that a peer has presented, and record its use. Expiry uses the log entry's time."""
     token = transaction.access.joins.get(command.id)
     hint = "make a new one with `raftchaos token create --join`"
     if token is None:
@@ -145,7 +149,7 @@ def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken)
 
 
 def trust_authority(transaction: Transaction, command: commands.TrustAuthority) -> CommandResult:
-    """Trust an additional CA or, with `only`, this CA alone, as a new cluster does."""
+    """Trust an additional CA. If `command.only` is set, as in a new cluster, it replaces all other CAs."""
     if len(command.fingerprint) != _FINGERPRINT_LENGTH or not _HEXADECIMAL.issuperset(command.fingerprint):
         return results.refuse(results.USAGE, "invalid CA fingerprint")
     if not 0 < len(command.certificate) <= limits.MAX_PEM_LENGTH or not command.certificate.isascii():
@@ -157,7 +161,7 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
         transaction.access = replace(
             access, authorities={authority.fingerprint: authority}, signer=authority.fingerprint
         )
-        # Join tokens and identities from another CA are void. Those made just before the first CA must stay.
+        # Replacing a CA invalidates the join tokens and node identities. If there was no CA before, they are kept.
         if access.authorities:
             transaction.access = replace(transaction.access, joins={}, identities={})
         transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
@@ -166,7 +170,7 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
         return results.ok(existing=True)
     if access.signer == list(access.authorities)[-1] and len(access.authorities) > 1:
         return results.refuse(results.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION_HINT)
-    # A rotation whose CA does not sign yet is restarted, because that CA's key may be lost.
+    # If an unfinished rotation added a CA that does not sign yet, replace that CA, because its key may be lost.
     current_signer = {access.signer: access.authorities[access.signer]}
     transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
     transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
@@ -185,29 +189,29 @@ def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandRe
     ]
     if lagging_nodes:
         return results.refuse(
-            results.REFUSED, f"not trusted by {results.join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
+            results.REFUSED, f"this CA is not trusted by {results.join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
         )
-    # Join tokens hold the fingerprint of the CA that signed when they were made.
+    # Each join token contains the fingerprint of the old signer, so all of them become invalid.
     transaction.access = replace(access, signer=command.fingerprint, joins={})
     transaction.emit(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
     return results.ok()
 
 
 def drop_authority(transaction: Transaction, command: commands.DropAuthority) -> CommandResult:
-    """Stop trusting a CA. Refuse for the signer, and until every node has a certificate from the signer."""
+    """Stop trusting a CA. This is refused if the CA is the signer, or if a node lacks the signer's certificate."""
     access = transaction.access
     if command.fingerprint not in access.authorities:
         return results.ok(existing=False)
     if command.fingerprint == access.signer:
         return results.refuse(
-            results.REFUSED, "this CA still signs certificates", hint="`raftchaos ca rotate` makes a new one"
+            results.REFUSED, "this CA still signs certificates", hint="`raftchaos ca rotate` creates a new CA"
         )
     lagging_nodes = [
         name for name in sorted(transaction.nodes) if not _has_certificate_from(transaction, name, access.signer)
     ]
     if lagging_nodes:
         return results.refuse(
-            results.REFUSED, f"{results.join_names(lagging_nodes)} has no new certificate", hint=_ROTATION_HINT
+            results.REFUSED, f"{results.join_names(lagging_nodes)} has no new certificate yet", hint=_ROTATION_HINT
         )
     remaining = {key: authority for key, authority in access.authorities.items() if key != command.fingerprint}
     transaction.access = replace(access, authorities=remaining)
@@ -246,7 +250,7 @@ def pin_key(transaction: Transaction, name: str, key: str) -> None:
 
 
 def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
-    """Reject the certificates of a removed node from this entry on."""
+    """Revoke the certificates of a removed node, starting at the current log index."""
     revoked = dict(transaction.access.revoked)
     while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
@@ -256,7 +260,7 @@ def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
 
 
 def _name_taken_hint(name: str) -> str:
-    return f"choose another name, or `raftchaos token revoke {name}` first"
+    return f"choose another name, or run `raftchaos token revoke {name}` first"
 
 
 def _node_trusts(transaction: Transaction, name: str, fingerprint: str) -> bool:
@@ -270,10 +274,10 @@ def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str)
 
 
 def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
-    """Evict the tokens that expire first, once there are twice as many as may be valid at a time.
+    """Evict the tokens that expire first, once the table holds twice `max_valid` tokens.
 
-    This needs no clock: at least half of the tokens have expired, and those sort first. A clock that is ahead for a
-    while therefore invalidates tokens only temporarily.
+    No clock is needed: at most `max_valid` tokens are valid, so the earliest ones have expired. A clock that is
+    temporarily ahead therefore cannot cause a valid token to be deleted.
     """
     while len(tokens) >= 2 * max_valid:
         del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
@@ -285,7 +289,7 @@ def _token_problem(token_id: str, digest: bytes, seconds: float) -> str:
         (len(digest) == _DIGEST_BYTES, "invalid token hash or key, expected 32 bytes"),
         (
             0 < seconds <= limits.MAX_TOKEN_LIFETIME,
-            f"found a lifetime of {seconds:g} s, at most {limits.MAX_TOKEN_LIFETIME:g} s are allowed",
+            f"the lifetime ({seconds:g} s) must be positive and at most {limits.MAX_TOKEN_LIFETIME:g} s",
         ),
     ]
     return next((problem for passed, problem in checks if not passed), "")

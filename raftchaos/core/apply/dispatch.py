@@ -89,10 +89,10 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
     """
     current_term = max(state.term, context.term)
     if isinstance(command, commands.LeaderCommand) and command.term < current_term:
-        message = f"the command has term {command.term}, the current one is {current_term}"
+        message = f"the command is from term {command.term}, but the current term is {current_term}"
         return ApplyOutcome(state, results.refuse(results.STALE_TERM, message), ())
     transaction = Transaction(state, context)
-    # A halt was obeyed when it was requested, so it is logged even if its caller's token has expired meanwhile.
+    # Peers obey a halt before it reaches the log, so it is logged even if the caller's token has since expired.
     refusal = access.check_caller(transaction) if not isinstance(command, commands.Halt) else None
     if refusal is not None:
         return ApplyOutcome(state, refusal, ())

@@ -1,7 +1,9 @@
 """Handlers for the commands that record the findings of an exploration and end it.
 
-An *exploration* is a task that searches for weak spots. Its state is stored in `Task.searched`. In the findings, `turn`
-is the active *global fault*, which affects all requests, and `cells` are the results of the fault sets.
+An *exploration* is a task that searches for *weak spots*: minimal sets of faults that break a service. Its state is
+stored in `Task.searched`, whose field `over` holds the reason why it ended. In the findings, `turn` is the active
+*global fault*, which affects all requests; `cells` are the results of the fault sets; and `strains` are the faults that
+amplify load.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from raftchaos.records.record import pack
 
 
 def record_findings(transaction: Transaction, command: commands.RecordFindings) -> CommandResult:
-    """Store the findings of an exploration. The last ones may arrive after its runs have ended."""
+    """Store the findings of an exploration. The final findings may arrive after its runs have ended."""
     task = transaction.tasks.get(command.id)
     findings = command.findings
     if task is None:
@@ -31,9 +33,11 @@ def record_findings(transaction: Transaction, command: commands.RecordFindings) 
     exploration = task.orchestration.explore
     exploration_state = task.searched
     if exploration is None or any(index >= len(exploration.candidates) for index in _candidate_indexes(findings)):
-        return results.refuse(results.REFUSED, f"the task {task.id} does not search among these faults")
+        return results.refuse(results.REFUSED, f"the findings refer to faults that the task {task.id} does not explore")
     if (size := len(pack(findings))) > limits.MAX_FINDINGS_BYTES:
-        return results.refuse(results.REFUSED, f"found findings of {size} bytes, expected {limits.MAX_FINDINGS_BYTES}")
+        return results.refuse(
+            results.REFUSED, f"the findings take {size} bytes, but the limit is {limits.MAX_FINDINGS_BYTES}"
+        )
     known_weak_spots = {spot.faults for spot in exploration_state.findings.weak_spots}
     for spot in findings.weak_spots:
         if spot.faults not in known_weak_spots:

@@ -20,7 +20,7 @@ _MAX_LISTED_HALTS = 20  # This bounds the result, which is cached in the replica
 
 
 def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
-    """Halt the cluster and wind down all tasks. A halt that is in effect or was lifted changes nothing."""
+    """Halt the cluster and wind down all tasks. Repeating an active or lifted halt's ID changes nothing."""
     if not 0 < len(command.id.encode()) <= limits.MAX_TASK_ID_LENGTH:
         return results.refuse(results.USAGE, f"invalid halt id, expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes")
     if command.id in transaction.lifted:
@@ -28,7 +28,9 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
     if command.id in transaction.halts:
         return results.ok(id=command.id, existing=True)
     if len(transaction.halts) >= limits.MAX_ACTIVE_HALTS:
-        return results.refuse(results.REFUSED, f"{len(transaction.halts)} halts are already in force, the maximum")
+        return results.refuse(
+            results.REFUSED, f"{len(transaction.halts)} halts are already in effect, which is the maximum"
+        )
     reason = results.clip(command.reason, limits.MAX_REASON_LENGTH)
     origin = results.clip(command.origin, limits.MAX_NAME_LENGTH)
     transaction.halts.put(command.id, HaltRecord(command.id, reason, origin, transaction.context.wall_ms))

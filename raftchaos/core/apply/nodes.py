@@ -1,8 +1,10 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
 An *incarnation* is one start of a peer. Commands about a node's status name the incarnation, so that a late command
-cannot affect a peer that has restarted since. A node's *troubles* are its recent restarts, failures and degraded
-periods, which the evaluation uses to explain breaches.
+cannot affect a peer that has restarted since. A *run* is one step of a task on one node.
+
+`Node.troubles` lists a node's recent incidents (restarts, failures and degraded periods), which may explain why a
+service missed its objectives. `Node.called` lists the proxies that clients have used recently.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
     """Bind a name to a data directory before its peer may vote. The node counts as failed until it registers."""
     problem = _identity_problem(command)
     if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
-        problem = "invalid hash of a key"
+        problem = "invalid key hash"
     if problem:
         return results.refuse(results.USAGE, problem)
     existing = transaction.nodes.get(command.name)
@@ -56,7 +58,7 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
         return results.refuse(
             results.REFUSED,
             f"the data directory of {command.name} belonged to a node that was removed",
-            hint="start it with an empty data directory (--data-dir)",
+            hint="start the peer with an empty data directory (--data-dir)",
         )
     if len(transaction.nodes) >= limits.MAX_NODES:
         return results.refuse(results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum")
@@ -115,7 +117,8 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
         extra_bytes = admission.max_node_bytes(node) - (admission.max_node_bytes(existing) if existing else 0)
         if extra_bytes > admission.free_bytes(transaction.base):
             return results.refuse(
-                results.REFUSED, f"no space for {command.name}: its record takes {extra_bytes} more bytes"
+                results.REFUSED,
+                f"the replicated state has no space for {command.name}, which needs {extra_bytes} more bytes",
             )
     transaction.nodes.put(node.name, node)
     data = {"incarnation": node.incarnation, "version": node.version}
@@ -132,7 +135,9 @@ def update_proxies(transaction: Transaction, command: commands.UpdateProxies) ->
         return _incarnation_not_found(command.name, command.incarnation)
     name_lists = command.proxies, command.called
     if not all(len(names) <= limits.MAX_PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
-        return results.refuse(results.USAGE, f"found invalid proxy names, or more than {limits.MAX_PROXIES} proxies")
+        return results.refuse(
+            results.USAGE, f"a proxy name is invalid, or there are more than {limits.MAX_PROXIES} proxies"
+        )
     updated = replace(node, proxies=tuple(sorted(set(command.proxies))), called=tuple(sorted(set(command.called))))
     extra_bytes = admission.max_node_bytes(updated) - admission.max_node_bytes(node)
     if extra_bytes > 0 and extra_bytes > admission.free_bytes(transaction.base):
@@ -182,22 +187,22 @@ def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> C
     if node is None or node.incarnation != command.incarnation:
         return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
-        return results.refuse(results.REFUSED, f"{node.name} is failed")
+        return results.refuse(results.REFUSED, f"{node.name} is marked as failed")
     status_reasons = tuple(
         results.clip(reason, limits.MAX_DEGRADED_REASON_BYTES)
         for reason in command.reasons[: limits.MAX_DEGRADED_REASONS]
     )
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):
-        trouble = status_reasons[0] if status_reasons else ""
+        incident = status_reasons[0] if status_reasons else ""
         _set_status(
-            transaction, node, status, status_reasons, _updated_troubles(node, transaction.context.wall_ms, trouble)
+            transaction, node, status, status_reasons, _updated_troubles(node, transaction.context.wall_ms, incident)
         )
     return results.ok()
 
 
 def drain_node(transaction: Transaction, command: commands.DrainNode) -> CommandResult:
-    """Stop giving a node new runs, or start again."""
+    """Drain a node so that it gets no new runs, or undo that if `command.drained` is false."""
     node = transaction.nodes.get(command.name)
     if node is None:
         return _node_not_found(command.name)
@@ -219,7 +224,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         return results.refuse(
             results.REFUSED,
             f"{node.name} is {node.status} and has {live_runs} runs",
-            hint=f"`raftchaos node drain {node.name}` gives it no new ones; remove it when they have ended",
+            hint=f"run `raftchaos node drain {node.name}`, and remove the node once its runs have ended",
         )
     if len(transaction.nodes) == 1:
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
@@ -258,10 +263,10 @@ def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> st
     """Return why the identity that a peer claims is invalid, or an empty string."""
     checks: list[tuple[Any, str]] = [
         (is_name(command.name), "invalid node name, expected a DNS label"),
-        (0 < len(command.directory) <= limits.MAX_NAME_LENGTH * 2, "invalid id of a data directory"),
+        (0 < len(command.directory) <= limits.MAX_NAME_LENGTH * 2, "invalid data directory id"),
         (
             max(len(command.raft_address), len(command.api_address)) <= _MAX_ADDRESS_LENGTH,
-            "found an address that is too long",
+            "the Raft or API address is too long",
         ),
     ]
     return next((problem for passed, problem in checks if not passed), "")
@@ -270,20 +275,20 @@ def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> st
 def _registration_problem(command: commands.RegisterNode) -> str:
     """Return why a registration is invalid, or an empty string."""
     checks: list[tuple[Any, str]] = [
-        (command.incarnation > 0, "found an incarnation below 1"),
-        (len(command.labels) <= limits.MAX_LABELS, f"found more than {limits.MAX_LABELS} labels"),
+        (command.incarnation > 0, "the incarnation must be at least 1"),
+        (len(command.labels) <= limits.MAX_LABELS, f"the node has more than {limits.MAX_LABELS} labels"),
         (all(is_label(text) for label in command.labels.items() for text in label), "invalid label"),
-        (len(command.capabilities) <= limits.MAX_PROXIES, "found too many capabilities"),
+        (len(command.capabilities) <= limits.MAX_PROXIES, "the node has too many capabilities"),
         (
             all(0 < len(capability) <= limits.MAX_NAME_LENGTH for capability in command.capabilities),
             "invalid capability",
         ),
-        (len(command.proxies) <= limits.MAX_PROXIES, f"found more than {limits.MAX_PROXIES} proxies"),
-        (all(is_proxy_name(name) for name in command.proxies), "invalid name of a proxy"),
-        (len(command.version) <= _MAX_VERSION_LENGTH, "found a version that is too long"),
-        (len(command.notifiers) <= limits.MAX_NOTIFIERS, f"found more than {limits.MAX_NOTIFIERS} notifiers"),
-        (all(is_name(name) for name in command.notifiers), "invalid name of a notifier"),
-        (not command.environment or is_name(command.environment), "invalid name of an environment"),
+        (len(command.proxies) <= limits.MAX_PROXIES, f"the node has more than {limits.MAX_PROXIES} proxies"),
+        (all(is_proxy_name(name) for name in command.proxies), "invalid proxy name"),
+        (len(command.version) <= _MAX_VERSION_LENGTH, "the version string is too long"),
+        (len(command.notifiers) <= limits.MAX_NOTIFIERS, f"the node has more than {limits.MAX_NOTIFIERS} notifiers"),
+        (all(is_name(name) for name in command.notifiers), "invalid notifier name"),
+        (not command.environment or is_name(command.environment), "invalid environment name"),
     ]
     return _identity_problem(command) or next((problem for passed, problem in checks if not passed), "")
 
@@ -298,12 +303,16 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
         transaction.unreverted.drop(key)
 
 
-def _updated_troubles(node: Node, now_ms: int, new_trouble: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
-    """Return a node's recent troubles with the current one closed, and with `new_trouble` added if it is set."""
-    closed = tuple(trouble if trouble.until_ms else replace(trouble, until_ms=now_ms) for trouble in node.troubles)
-    if not new_trouble:
-        return closed
-    return (*closed, NodeIncident(new_trouble, now_ms, until_ms, called=bool(node.called)))[-limits.MAX_NODE_TROUBLES :]
+def _updated_troubles(node: Node, now_ms: int, new_incident: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
+    """Return a node's recent incidents, with any open one ended at `now_ms` and `new_incident` added if set."""
+    ended_incidents = tuple(
+        incident if incident.until_ms else replace(incident, until_ms=now_ms) for incident in node.troubles
+    )
+    if not new_incident:
+        return ended_incidents
+    return (*ended_incidents, NodeIncident(new_incident, now_ms, until_ms, called=bool(node.called)))[
+        -limits.MAX_NODE_TROUBLES :
+    ]
 
 
 def _set_status(
@@ -323,7 +332,7 @@ def _key_mismatch(name: str) -> CommandResult:
     return results.refuse(
         results.CONFLICT,
         f"{name} is already a node, and this request is not signed with its key",
-        hint=f"keep `identity` in the data directory of {name}, or `raftchaos node remove {name}` and join with an "
+        hint=f"keep `identity` in the data directory of {name}, or run `raftchaos node remove {name}` and join with an "
         "empty data directory",
     )
 

@@ -1,9 +1,9 @@
 """A transactional outbox, which keeps notices in the replicated state until every receiver has them.
 
 A *notice* is a message about an event that must not be missed, and a *receiver* (or notifier) is an external system
-such as a webhook. `apply` adds the notices. The leader delivers each one, and `NoticesDelivered` removes it. If a
-leader dies in between, the next one delivers it again, so delivery is at least once, always with the same ID. Notices
-are kept only for receivers that a registered node names, so a cluster without receivers keeps none.
+such as a webhook. Applying a command enqueues its notices. The leader delivers each notice, and then removes it with
+the command `NoticesDelivered`. If the leader dies in between, its successor delivers the notice again, so delivery is
+at least once, always with the same ID. Notices are kept only for the receivers that registered nodes have configured.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
 
 
 def enqueue_notices(transaction: Transaction) -> None:
-    """Add a notice for each important event of a command. If the outbox is full, drop and count the oldest."""
+    """Add a notice for each important event of a command. A full outbox drops its oldest notices and counts them."""
     if not transaction.events:
         return
     important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
@@ -63,7 +63,7 @@ def drop_unknown_receivers(transaction: Transaction) -> None:
 
 
 def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
-    """Record that a receiver has these notices, and remove those that every receiver has."""
+    """Record that a receiver got these notices, and remove each notice that has reached all receivers."""
     count = 0
     for key in command.ids[: limits.MAX_PENDING_NOTICES]:
         notice = transaction.notices.get(key)

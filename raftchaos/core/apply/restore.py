@@ -1,4 +1,4 @@
-"""Turns a saved state into the initial state of a new cluster, without anything tied to the old cluster's peers."""
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's peers."""
 
 from __future__ import annotations
 

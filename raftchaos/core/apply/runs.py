@@ -1,8 +1,10 @@
 """Handlers for the life cycle of a run.
 
-A *run* is one step of a task on one node. The leader *plans* it. A node requests it, and the run is *granted* if the
-blast radius allows. The node then reports it as *active*, and finally as *finished*. A planned run that cannot take
-place is *skipped*.
+A *run* is one step of a task on one node. The leader *plans* the run. A node requests it, and it is *granted* if the
+limits on simultaneous faults (the *blast radius*) allow. The node then reports the run as *active*, and finally as
+*finished*, with its *effects*: counters of what each fault did. A planned run that cannot take place is *skipped*.
+
+A *slot* is the work for which a step needs one node. The successive runs of a slot are its *attempts*.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ _MAX_QUOTED_NODE_BYTES: Final = 80
 
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
-    """Add the planner's next runs to a task, either all or none. Omitted runs are skipped immediately."""
+    """Add the planner's next runs to a task, either all or none. With `OmitRuns`, they are skipped immediately."""
     omitted = isinstance(command, commands.OmitRuns)
     task = transaction.tasks.get(command.task)
     if task is None:
@@ -99,7 +101,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
         if run.node != ANY_NODE:  # An offer to any node stays open for the others.
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
-        return results.refuse(results.REFUSED, f"{command.node} has no target for it: another node must take it")
+        return results.refuse(results.REFUSED, f"{command.node} has no target for this run; another node must take it")
     wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
     if wait_reason:
         # Recording the request keeps the planner from skipping a run that a node is waiting for.
@@ -125,7 +127,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
 
 
 def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
-    """Return a task's services together with those of this run, limited to the first ones by name."""
+    """Return the services affected by the task, including this run, sorted by name and limited in number."""
     proxies = {
         name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
     }
@@ -163,7 +165,7 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
     ):
         return results.refuse(results.REFUSED, f"the run was not granted to this incarnation of {command.node}")
     if command.status not in transitions.REPORTABLE_STATUSES:
-        return results.refuse(results.USAGE, f"{results.quoted(command.status)} is not a final status of a run")
+        return results.refuse(results.USAGE, f"{results.quoted(command.status)} is not a final run status")
     status = RunStatus(command.status)
     if unreverted_run is not None and status is not RunStatus.REVERT_FAILED:
         return _record_late_revert(transaction, unreverted_run, run, command)
@@ -195,7 +197,9 @@ def _check_start_request(
     if len(command.targets) > limits.MAX_RUN_TARGETS or any(
         len(target) > _MAX_TARGET_LENGTH for target in command.targets
     ):
-        return results.refuse(results.USAGE, f"expected at most {limits.MAX_RUN_TARGETS} targets with shorter names")
+        return results.refuse(
+            results.USAGE, f"the run has more than {limits.MAX_RUN_TARGETS} targets, or a target name is too long"
+        )
     if transaction.halts:
         return results.refuse(results.HALTED, "the cluster is halted")
     if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
@@ -219,7 +223,7 @@ def _check_start_request(
 def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
     unsupported = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
     if unsupported:
-        return results.refuse(results.REFUSED, f"{node.name} cannot run it: {results.join_names(unsupported, 3)}")
+        return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {results.join_names(unsupported, 3)}")
     # The peer's environment may have changed since the task was submitted.
     return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 
@@ -247,7 +251,7 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
-    """Return the reported effects within their limits: one per fault, with few, short, non-negative counters."""
+    """Return the reported effects, at most one per fault, without negative, overlong or surplus counters."""
     task = transaction.tasks.get(run.id.task)
     fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
     bounded = []

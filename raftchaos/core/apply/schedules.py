@@ -1,7 +1,7 @@
 """Handlers for the commands about schedules and freezes.
 
-A schedule *fires* when it is due, which starts a task or records why none was started. Its *owner* is the caller that
-last saved or resumed it. A *freeze* is a period during which no task is accepted.
+A schedule *fires* when it is due, which starts a task or records why none was started. A schedule's *owner* is the
+caller that last saved or resumed it. A *freeze* is a period during which no task is accepted.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
     refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
     if refusals:
         return refusals[0]
-    schedule = _rescheduled(transaction, schedule, schedule.next_ms, by=transaction.context.caller)
+    schedule = _rescheduled(transaction, schedule, schedule.next_ms, owner=transaction.context.caller)
     extra_bytes = admission.max_schedule_bytes(schedule) - (
         0 if existing is None else admission.max_schedule_bytes(existing)
     )
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
-            results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of a schedule"
+            results.REFUSED, f"the replicated state has no space for the schedule ({extra_bytes} more bytes)"
         )
     firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
@@ -68,7 +68,7 @@ def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule
         return _schedule_not_found(command.name)
     new_owner = None if command.suspended else transaction.context.caller
     updated = replace(schedule, suspended=command.suspended)
-    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, by=new_owner))
+    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, owner=new_owner))
     return results.ok(schedule=schedule.name)
 
 
@@ -86,7 +86,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     if schedule is None:
         return _schedule_not_found(command.name)
     if schedule.suspended or schedule.next_ms != command.at_ms:
-        return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due since {command.at_ms}")
+        return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
@@ -137,10 +137,10 @@ def _record_firing(
     return results.ok(schedule=schedule.name, task=firing.task, reason=firing.reason)
 
 
-def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, by: Caller | None = None) -> Schedule:
-    """Return the schedule with its next due time and, if `by` is given, with that caller as its owner."""
-    if by is not None:
-        schedule = replace(schedule, saved_by=by.name, by_token=bool(by.token), token=by.token)
+def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, owner: Caller | None = None) -> Schedule:
+    """Return the schedule with its next due time and, if one is given, its new owner."""
+    if owner is not None:
+        schedule = replace(schedule, saved_by=owner.name, by_token=bool(owner.token), token=owner.token)
     return replace(schedule, next_ms=next_ms, planned_ms=transaction.context.wall_ms)
 
 
@@ -148,7 +148,7 @@ def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
     """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
     if not schedule.by_token or is_token_valid(transaction, schedule.token):
         return ""
-    remedy = f"an operator can resume it with `raftchaos schedule resume {schedule.name}`"
+    remedy = f"an operator can resume the schedule with `raftchaos schedule resume {schedule.name}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
 
 
@@ -172,7 +172,8 @@ def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> Command
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
     if unexpired_count >= limits.MAX_FREEZES:
         return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
-    # Eviction waits this long because a clock that is temporarily ahead makes all freezes seem over.
+    # Expired freezes are evicted only at twice the limit, because a clock that is temporarily ahead makes all freezes
+    # look expired.
     if len(others) >= 2 * limits.MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
     transaction.freezes.put(freeze.id, replace(freeze, reason=results.clip(freeze.reason, limits.MAX_REASON_LENGTH)))

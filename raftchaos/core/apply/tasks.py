@@ -1,7 +1,11 @@
 """Handlers for the life cycle of a task, from its submission until it moves to the history.
 
-A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and its final
-status is remembered. It *finishes* once all runs have ended.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task that ends early is first *wound
+down*: its planned runs are skipped, its live runs are reverted, and its final status is stored in `Task.final`. The
+task *finishes* once all runs have ended.
+
+`Task.judged` is the evaluation of the service so far, `Task.searched` is the state of a search for weak spots, and
+`Task.resting_ms` is the time since which the service has been left to recover.
 """
 
 from __future__ import annotations
@@ -101,7 +105,7 @@ def approve_task(transaction: Transaction, command: commands.ApproveTask) -> Com
     if approver in ("", task.submitted_by, impersonation and impersonation.user):
         return results.refuse(
             results.REFUSED,
-            f"the task {task.id} was submitted by {results.quoted(task.submitted_by)}, and needs another person",
+            f"the task {task.id} needs approval from someone other than {results.quoted(task.submitted_by)}",
             hint="another person must approve it with their own token (`raftchaos token create`)",
         )
     if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
@@ -138,7 +142,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     if task.status is TaskStatus.PAUSED:
         return results.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is TaskStatus.AWAITING_APPROVAL:
-        return results.refuse(results.REFUSED, f"the task {task.id} has not begun: it waits for approval")
+        return results.refuse(results.REFUSED, f"the task {task.id} has not begun: it is waiting for approval")
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hooks_at is HookAt.END:
         return _already_ending(task)
     runs = transaction.runs_of(task.id)
@@ -150,7 +154,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     extra_bytes = admission.extra_bytes_for_pause(task, (run for run in runs if not run.ended))
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
-            results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new attempts"
+            results.REFUSED, f"the replicated state has no space for the resumed runs ({extra_bytes} more bytes)"
         )
     transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + extra_bytes)
     stop_runs(transaction, task.id, command.kind, run_reasons.PAUSED)
@@ -165,7 +169,9 @@ def resume_task(transaction: Transaction, command: commands.ResumeTask) -> Comma
     if task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
         return results.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is TaskStatus.AWAITING_APPROVAL:
-        return results.refuse(results.REFUSED, f"the task {task.id} waits for approval: `raftchaos task approve`")
+        return results.refuse(
+            results.REFUSED, f"the task {task.id} is waiting for approval; use `raftchaos task approve`"
+        )
     if task.status is not TaskStatus.PAUSED:
         return _already_ending(task)
     status = TaskStatus.RUNNING if task.started_ms else TaskStatus.PENDING
@@ -180,7 +186,9 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
         return results.task_not_found(command.id)
     steps = task.orchestration.steps
     if task.status is not TaskStatus.RUNNING or len(command.pods) != len(steps) or not all(command.pods):
-        return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has other steps")
+        return results.refuse(
+            results.REFUSED, f"the task {task.id} is {task.status}, or the pods do not match its steps"
+        )
     progress = Progress(task, transaction.runs_of(task.id))
     progress = progress if first_failure(progress) else progress.for_next_runs
     steps = tuple(
@@ -198,14 +206,16 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
     extra_bytes = max(admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved, 0)
     if extra_bytes > admission.free_bytes(transaction.base):
-        return results.refuse(results.REFUSED, f"the replicated state has no space for {extra_bytes} bytes of new runs")
+        return results.refuse(
+            results.REFUSED, f"the replicated state has no space for the new runs ({extra_bytes} more bytes)"
+        )
     transaction.tasks.put(task.id, replace(updated, reserved=task.reserved + extra_bytes))
     return results.ok(task=task.id)
 
 
 def _already_ending(task: Task) -> CommandResult:
-    awaited = "its last hooks" if task.hooks_at is HookAt.END else "its service to recover"
-    message = f"the faults of the task {task.id} are reverted: it only waits for {awaited}"
+    awaited = "its end hooks" if task.hooks_at is HookAt.END else "its service to recover"
+    message = f"the faults of the task {task.id} are already reverted; the task is only waiting for {awaited}"
     if task.final is not None:
         message = f"the task {task.id} is ending as {task.final}"
     return results.refuse(results.REFUSED, message, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
@@ -219,7 +229,7 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
     if task.status is TaskStatus.REVERTING:
         return results.ok(task=task.id, existing=True)
     if command.final not in WIND_DOWN_STATUSES:
-        return results.refuse(results.USAGE, f"{results.quoted(command.final)} is not a final status of a task")
+        return results.refuse(results.USAGE, f"{results.quoted(command.final)} is not a final task status")
     run_reason = run_reasons.for_category(command.explanation.category)
     wind_down(transaction, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
     return results.ok(task=task.id)
@@ -228,7 +238,8 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
 def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep) -> CommandResult:
     """Record how the service fared under a step.
 
-    If a stage of a bisection or exploration broke the service, its active runs are reverted and the task continues.
+    A *stage* is a step that is expected to break the service sometimes, as part of a search. If a stage does, its
+    active runs are reverted and the task continues.
     """
     task = transaction.tasks.get(command.id)
     if task is None:
@@ -241,7 +252,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep
     if steps[command.step].fault_set:
         runs = [run for run in runs if run.id.step == command.step and run.survival is None]
         task, command = record_evaluated_set(task, runs, command)
-        # Users are affected, so the faults stop even if they may not be the cause.
+        # Users are affected, so revert the faults even if something else may have broken the service.
         ends_stage = ends_stage or (command.rest and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
@@ -267,7 +278,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep
 
 
 def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) -> tuple[StoredProbeSummary, ...]:
-    """Return the task's probe counts under faults, with those of one more step added."""
+    """Return the task's probe summaries, with one more step's counts added to their totals under faults."""
     probes = task.judged.probes or tuple(StoredProbeSummary(probe.name) for probe in task.orchestration.steady_state)
     if len(step_counts) != len(probes):
         return probes
@@ -298,7 +309,7 @@ def hook_called(transaction: Transaction, command: commands.HookCalled) -> Comma
         return results.task_not_found(command.id)
     hooks = task.orchestration.hooks
     if command.at is not task.hooks_at or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
-        return results.refuse(results.REFUSED, f"the task {task.id} has no such hook that is due")
+        return results.refuse(results.REFUSED, f"the task {task.id} has no such hook, or the hook is not due")
     if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.called):
         return results.ok(task=task.id, existing=True)
     call = HookCall(command.hook, command.at, command.failure)
@@ -311,7 +322,7 @@ def hook_called(transaction: Transaction, command: commands.HookCalled) -> Comma
 
 
 def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) -> CommandResult:
-    """Let a task whose faults are reverted wait until the service recovers or the time for that runs out."""
+    """Start the recovery phase, which lasts until the service recovers or the recovery timeout expires."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -319,7 +330,9 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
     if task.status not in (TaskStatus.RUNNING, TaskStatus.REVERTING) or not progress.all_ended:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
     if transaction.halts:
-        return results.refuse(results.HALTED, f"the cluster is halted: the task {task.id} ends without being watched")
+        return results.refuse(
+            results.HALTED, f"the cluster is halted, so the task {task.id} ends without waiting for recovery"
+        )
     # Skipped steps do not extend the time to recover.
     end_times_ms = (run.ended_ms for run in progress.runs if run.active_ms)
     faults_ended_ms = max(end_times_ms, default=progress.last_ended_ms) or transaction.context.wall_ms
@@ -348,7 +361,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
 def wind_down(
     transaction: Transaction, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
 ) -> None:
-    """Stop a task's runs, and record the status that it gets once they have ended.
+    """Stop a task's runs, and record the status that the task gets once they have ended.
 
     A final status that is already set is kept, so canceling an aborted task only ends the wait for recovery.
     """

@@ -43,7 +43,7 @@ class EntryContext(Struct, frozen=True):
 
 
 class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
-    """A view of a published dict, which is copied on the first change."""
+    """A view of a dict in the previous state, which is copied on the first change."""
 
     __slots__ = ("_is_copied", "_items")
 
@@ -70,7 +70,7 @@ class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
             del self._writable()[key]
 
     def to_dict(self) -> dict[K, V]:
-        """Return the dict to publish, which is the original if nothing was changed."""
+        """Return the dict for the new state, which is the original if nothing was changed."""
         return self._items
 
     def _writable(self) -> dict[K, V]:
@@ -81,17 +81,25 @@ class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
 
 
 class Transaction:
-    """The changes of one command. `base` is the state before it, and `commit` returns the state after it."""
+    """The changes of one command. `base` is the state before the command, and `commit` returns the new state.
+
+    Each table mirrors the field of the same name in `ClusterState`.
+    """
 
     nodes: CopyOnWriteDict[str, Node]
     tasks: CopyOnWriteDict[str, Task]
     runs: CopyOnWriteDict[RunId, Run]
     finished: CopyOnWriteDict[str, bytes]
+    """The encoded summaries of finished tasks."""
     forgotten: CopyOnWriteDict[bytes, None]
+    """The hashed IDs of the tasks that were evicted from `finished`."""
     unreverted: CopyOnWriteDict[RunId, Run]
+    """The runs whose faults could not be reverted."""
     halts: CopyOnWriteDict[str, HaltRecord]
     lifted: CopyOnWriteDict[str, None]
+    """The IDs of recently lifted halts."""
     completed: CopyOnWriteDict[str, int]
+    """The number of finished tasks by outcome and mode."""
     notices: CopyOnWriteDict[str, Notice]
     schedules: CopyOnWriteDict[str, Schedule]
     freezes: CopyOnWriteDict[str, Freeze]

@@ -31,6 +31,7 @@ REGISTER = commands.RegisterNode.kind
 REMOVE = commands.RemoveNode.kind
 
 JUDGE = commands.JudgeStep.kind
+"""The command that records the evaluation of a step."""
 END_SEARCH = commands.EndSearch.kind
 
 STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)

@@ -1,9 +1,12 @@
 """Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
 
-The samples depend on the kind of assertion. For one about a proxy, they count the requests and connections that clients
-started in each second (see `raftchaos.core.evaluation.retry_analysis`). For one about anomalies, they give the time up
-to which the node's analyst has searched, and the number of anomalies since the first fault that no fault explains. An
-assertion without enough data remains undecided.
+An assertion has a kind (`claim`), the probe, proxy or load that it is about (`of`), and a limit (`bound`). An assertion
+without enough data remains undecided.
+
+The samples for an assertion about a proxy count the requests and connections that clients started in each second (see
+`raftchaos.core.evaluation.retry_analysis`). The samples for an assertion about anomalies come from each node's
+*analyst*, the process that detects anomalies. They say how far in time the analyst has got, and how many anomalies
+since the first fault are unexplained.
 """
 
 from __future__ import annotations
@@ -95,15 +98,15 @@ class AssertionEvaluator:
                 statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
 
-    def awaits_samples(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
-        """Return whether any of the nodes has yet to report on the time up to `off_ms`, when the faults ended."""
-        if any(audit.awaits_comparison(now_ms, off_ms, nodes) for audit in self._write_audits.values()):
+    def awaits_samples(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
+        """Return whether any of the nodes has yet to report on the time until the faults ended."""
+        if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):
             return True
-        if now_ms - off_ms > _ANALYST_TIMEOUT_MS or not any(
+        if now_ms - faults_ended_ms > _ANALYST_TIMEOUT_MS or not any(
             assertion.claim is AssertionKind.ANOMALIES for assertion in self._assertions
         ):
             return False
-        return bool(self._lagging_nodes(off_ms, nodes))
+        return bool(self._lagging_nodes(faults_ended_ms, nodes))
 
     def evaluate(
         self,
@@ -142,10 +145,12 @@ class AssertionEvaluator:
             results.append(StoredAssertionResult(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
         return tuple(results)
 
-    def _lagging_nodes(self, off_ms: int, nodes: Collection[str]) -> list[str]:
-        """Return the nodes whose analysts have not yet examined the time up to `off_ms`."""
+    def _lagging_nodes(self, faults_ended_ms: int, nodes: Collection[str]) -> list[str]:
+        """Return the nodes whose analysts have not yet examined the time until the faults ended."""
         return [
-            node for node in nodes if node not in self._analyst_samples or self._analyst_samples[node].at_ms < off_ms
+            node
+            for node in nodes
+            if node not in self._analyst_samples or self._analyst_samples[node].at_ms < faults_ended_ms
         ]
 
     def _evaluate_anomalies(

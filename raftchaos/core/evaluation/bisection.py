@@ -1,8 +1,9 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
-The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. The weakest stage
-runs first. The stride then doubles until a stage breaks the service. Finally, the range between the strongest stage
-that the service survived and the weakest one that broke it is halved until they are adjacent.
+The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. They share
+`stage.of`, the name of the step that they were generated from. The weakest stage runs first. The stride then doubles
+until a stage breaks the service. Finally, the range between the strongest survived stage and the weakest breaking stage
+is halved until the two are adjacent.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class Bracket(NamedTuple):
     survives: int
     """The strongest stage that the service survived, or -1 if there is none."""
     breaks: int
-    """The weakest stage that broke the service, or the number of stages if there is none."""
+    """The weakest stage that broke the service, or the number of stages if none did."""
     unclear: int = -1
     """The first stage with an unclear result, or -1 if there is none. Such a stage ends the search."""
 

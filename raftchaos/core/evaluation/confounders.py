@@ -1,10 +1,14 @@
-"""Find confounders: events other than the intended fault that could explain a breach.
+"""Find confounders: events other than the intended fault that could explain a breach of a service's objectives.
 
-A breach with a confounder proves nothing about the service. The confounders are a peer that restarted; a node that was
-lost, drained or removed, or that never started its run; a target that was overloaded, unless the experiment itself
-stressed it; pods that became unready because a fault hit the kubelet's probes; and the faults of other tasks.
+A breach with a confounder proves nothing about the service. These events are confounders:
 
-A response that was late because the probing machine was busy never gets here, because `raftchaos.probes.runner`
+- A peer restarted.
+- A node was lost, drained or removed, or never started its run.
+- A target was overloaded, unless the experiment itself stressed it.
+- Pods became unready because a fault hit the kubelet's probes.
+- Faults of other tasks were active.
+
+A response that was late because the probing machine was busy is not handled here, because `raftchaos.probes.runner`
 already reports it as unknown.
 """
 
@@ -48,7 +52,7 @@ _ABSENCE_REASONS: Final = frozenset(
         run_reasons.NOT_REQUESTED,
     }
 )
-"""The reasons of runs that mean that their node was absent."""
+"""The values of `Run.reason` that indicate an absent node."""
 _NOTICEABLE_UNREADY_MS: Final = 1000
 """Pods that were unready for less than this count as always ready."""
 _AFTEREFFECT_MS: Final = 10_000
@@ -74,7 +78,7 @@ def find_confounder(
 def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit | None:
     """Return the evidence that a proxy fault also hit the kubelet's probes and took pods out of service, or None.
 
-    A proxy cannot recognize and spare probes that use TLS. Callers then encounter missing pods instead of the intended
+    A proxy cannot recognize and exempt probes that use TLS. Clients then encounter missing pods instead of the intended
     fault, so even a window without a breach proves nothing.
     """
     for run in runs:
@@ -94,7 +98,7 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
 
 
 def _node_event(event: str, node: str, at_ms: int, runs: Iterable[Run]) -> NodeAbsent | NodeUnhealthy:
-    """Return the absence or the problem of a node, timed from when the first of the runs became active."""
+    """Return the confounder for a node's absence or problem, with its time relative to the first active run."""
     began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     after_ms = max(at_ms - began_ms, 0) if began_ms else None
     if event in _ABSENCE_REASONS:
@@ -117,26 +121,26 @@ def _node_problems(
     """Yield the problems of the task's target nodes, and the absences of any node whose proxies were in use."""
     began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     for name, node in sorted(state.nodes.items()):
-        for trouble in node.troubles:
-            began_afterward = trouble.since_ms > until_ms + _DETECTION_DELAY_MS.get(trouble.what, 0)
-            ended_before = 0 < trouble.until_ms < since_ms
-            # The service was healthy despite any problem that began before the faults.
-            if began_afterward or ended_before or trouble.since_ms < began_ms:
+        for incident in node.troubles:
+            began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.what, 0)
+            ended_before = 0 < incident.until_ms < since_ms
+            # A problem that began before the faults is no explanation, because the service was healthy despite it.
+            if began_afterward or ended_before or incident.since_ms < began_ms:
                 continue
             is_target = name in task.targets
-            if trouble.what in _ABSENCE_REASONS:
-                is_confounder = is_target or bool(trouble.called)
+            if incident.what in _ABSENCE_REASONS:
+                is_confounder = is_target or bool(incident.called)
             else:
-                is_confounder = is_target and not _may_have_stressed(task, runs, name, trouble)
+                is_confounder = is_target and not _may_have_stressed(task, runs, name, incident)
             if is_confounder:
-                yield _node_event(trouble.what, name, trouble.since_ms, runs)
+                yield _node_event(incident.what, name, incident.since_ms, runs)
 
 
-def _may_have_stressed(task: Task, runs: Iterable[Run], node: str, trouble: NodeIncident) -> bool:
+def _may_have_stressed(task: Task, runs: Iterable[Run], node: str, incident: NodeIncident) -> bool:
     """Return whether the task itself may have overloaded the node, with a fault that does not run in a proxy."""
     return any(
         run.node == node
-        and 0 < run.active_ms <= trouble.since_ms
+        and 0 < run.active_ms <= incident.since_ms
         and any(fault.type not in ALL_PROXY_FAULTS for fault in task.orchestration.steps[run.id.step].faults)
         for run in runs
     )
@@ -169,7 +173,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
-        # The dry run that precedes most explorations injects no faults.
+        # A survey (`look_only`) only observes traffic, and injects no faults.
         if finished.exploration and finished.exploration.look_only:
             continue
         if (

@@ -2,14 +2,18 @@
 
 A task has three phases: the baseline (`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery
 (`ProbePhase.AFTER`). The planner asks the evaluator three questions: whether the task may proceed (`assess_health`),
-how the service fared in a fault window (`window_outcome`), and what to record about the whole task (`evaluate`).
+how the service fared in a *fault window*, the time in which one step's faults were active (`window_outcome`), and what
+to record about the whole task (`evaluate`, stored in `Task.judged`).
+
+A *breach* is a violation of a probe's objective, and a *confounder* is an event other than the faults that could
+explain a breach. A *one-shot* fault, such as killing a process, is over at once but has lasting effects.
 
 A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
-outcome is unclear, as it is for a step that never became active. The outcome is written to the log as soon as the step
-has ended.
+outcome is unclear, for example because the step never became active. The outcome is written to the log as soon as the
+step has ended.
 
 Each leader creates a new evaluator for its term. The nodes then send all their samples again, so the new leader reaches
-the same conclusions as the old one. All times are milliseconds by the clock of the log.
+the same conclusions as the old one. All times are in milliseconds on the clock that timestamps the replicated log.
 """
 
 from __future__ import annotations
@@ -134,7 +138,7 @@ class Evaluator:
         return WindowOutcome(Survival.SURVIVED) if window.has_ended else None
 
     def has_samples_until(self, until_ms: int) -> bool:
-        """Return whether the nodes have reported their clients' traffic up to this time, or the wait is over."""
+        """Return whether the nodes have reported their clients' traffic up to this time, or the wait has timed out."""
         return True
 
     def failed_requests(self, task: Task) -> int:
@@ -223,8 +227,8 @@ class _WindowEvidence:
         self._now_ms = now_ms
         self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
         self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
-        # Pulsing faults are also evaluated in views, which add the time between the pulses or isolate one fault's
-        # pulses.
+        # Pulsing faults are also evaluated in *views*: variants of the window that include the time between the pulses,
+        # or that cover only one fault's pulses.
         self._views = {
             objective: view
             for view in window.pulse_views
@@ -416,8 +420,8 @@ class SteadyStateEvaluator(Evaluator):
             return None
         objective, observation, pulse_view = breach
         since_ms, until_ms = objective.breach_interval(self._now_ms)
-        on_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
-        since_ms = max(since_ms, on_ms)
+        faults_started_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
+        since_ms = max(since_ms, faults_started_ms)
         suspect_runs = [
             run
             for run in self._state.runs_of(task.id)
@@ -426,7 +430,9 @@ class SteadyStateEvaluator(Evaluator):
         finding = DuringFaults(exposures(task, suspect_runs, self._now_ms), observation, pulse_view)
         confounder = self._find_confounder(task, fault_window.runs, since_ms, until_ms)
         reason = Confounded(finding, confounder) if confounder else finding
-        return evidence.outcome(Survival.BROKE, reason, BreachLocation(fault_window.step, since_ms, since_ms - on_ms))
+        return evidence.outcome(
+            Survival.BROKE, reason, BreachLocation(fault_window.step, since_ms, since_ms - faults_started_ms)
+        )
 
     def _inconclusive_reason(
         self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
@@ -462,14 +468,14 @@ class SteadyStateEvaluator(Evaluator):
         if not task.started_ms:
             return Evaluation(probes=summaries)
         first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
-        off_ms = max((run.ended_ms for run in runs), default=self._now_ms)
+        faults_ended_ms = max((run.ended_ms for run in runs), default=self._now_ms)
         intervals = active_intervals_of(task, runs) if task.orchestration.assertions else ()
-        fault_period = FaultPeriod(intervals or ((first_ms, off_ms),))
+        fault_period = FaultPeriod(intervals or ((first_ms, faults_ended_ms),))
 
         if not task.recovering_ms:
             traffic = self._clients.get(task.id, self._clients[""])
-            clients = summarize_clients(*traffic.counts_between(first_ms, off_ms))
-            confounder = self._find_confounder(task, runs, first_ms, off_ms) if clients else None
+            clients = summarize_clients(*traffic.counts_between(first_ms, faults_ended_ms))
+            confounder = self._find_confounder(task, runs, first_ms, faults_ended_ms) if clients else None
             return replace(
                 task.judged,
                 clients=Confounded(clients, confounder) if clients and confounder else clients,
@@ -514,11 +520,11 @@ class SteadyStateEvaluator(Evaluator):
 
     # ---- Recovery and current health
 
-    def _assess_recovery(self, task: Task, off_ms: int) -> HealthAssessment:
-        """Decide whether the service has recovered from the fault that ended at `off_ms`.
+    def _assess_recovery(self, task: Task, faults_ended_ms: int) -> HealthAssessment:
+        """Decide whether the service has recovered from the fault that ended at `faults_ended_ms`.
 
-        A service that is unhealthy between two faults must recover just as after the last one. Otherwise the next
-        fault would hide a late recovery, or be blamed for the outage.
+        A service that is unhealthy between two faults must recover just as it must after the last one. Otherwise the
+        next fault would hide a late recovery, or be blamed for the outage.
         """
         statuses = self._statuses(task, ProbePhase.AFTER)
         monitor = self._monitor_for(task)
@@ -528,17 +534,20 @@ class SteadyStateEvaluator(Evaluator):
         wait_reason = next((status.observation for status in statuses if not status.holds), None)
         is_down = any(objective.is_down for objective in objectives)
 
-        # If the service became stable in time and well before this term, an earlier leader saw it recover.
+        # If the service became stable before its deadline and well before this leader's term, an earlier leader has
+        # already seen it recover.
         deadline_ms = min(
-            off_ms + 1000 * task.orchestration.recover_within_seconds, self._first_update_ms - STABLE_STREAK_MS
+            faults_ended_ms + 1000 * task.orchestration.recover_within_seconds, self._first_update_ms - STABLE_STREAK_MS
         )
         was_stable_earlier = all(0 < objective.stats.stable_since_ms <= deadline_ms for objective in objectives)
-        if monitor.last_healthy_ms <= off_ms and objectives and was_stable_earlier:
+        if monitor.last_healthy_ms <= faults_ended_ms and objectives and was_stable_earlier:
             monitor.last_healthy_ms = self._now_ms
 
         # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
-        already_recovered = not task.recovering_ms and monitor.last_healthy_ms > off_ms
-        result = self._evaluate_recovery(task, monitor.last_healthy_ms if already_recovered else off_ms, statuses)
+        already_recovered = not task.recovering_ms and monitor.last_healthy_ms > faults_ended_ms
+        result = self._evaluate_recovery(
+            task, monitor.last_healthy_ms if already_recovered else faults_ended_ms, statuses
+        )
         problem = result.breach or result.inconclusive
         if already_recovered and all(status.holds is not False for status in statuses) and not is_down:
             problem = None
@@ -561,11 +570,11 @@ class SteadyStateEvaluator(Evaluator):
         summary = None if task.recovering_ms else self.evaluate(task).survived
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
-    def _evaluate_recovery(self, task: Task, off_ms: int, statuses: list[SloStatus]) -> Recovery:
+    def _evaluate_recovery(self, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> Recovery:
         """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
         runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
         monitor = self._monitor_for(task)
-        result = evaluate_recovery(self._now_ms, task, off_ms, statuses)
+        result = evaluate_recovery(self._now_ms, task, faults_ended_ms, statuses)
         probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
         if result.is_decided and not (result.breach or task.final):
             result = (
@@ -573,7 +582,7 @@ class SteadyStateEvaluator(Evaluator):
             )
         if result.is_decided and (result.breach or task.judged.broke_in):
             for series in probe_series:
-                pattern = series.periodicity(off_ms)
+                pattern = series.periodicity(faults_ended_ms)
                 if pattern and pattern.continues_without_faults:
                     periodic = PeriodicOutage(series.probe.name, pattern.period_ms)
                     return Recovery(is_decided=True, inconclusive=periodic, periodic_outage=periodic)
@@ -581,7 +590,7 @@ class SteadyStateEvaluator(Evaluator):
                     # Wait to see whether the next outage comes on schedule.
                     return Recovery(is_decided=False)
         breach_start_ms, breach_end_ms = result.breach_interval
-        since_ms = breach_start_ms or monitor.last_healthy_ms or off_ms - _CONFOUNDER_LOOKBACK_MS
+        since_ms = breach_start_ms or monitor.last_healthy_ms or faults_ended_ms - _CONFOUNDER_LOOKBACK_MS
         if result.breach and (confounder := self._find_confounder(task, (), since_ms, breach_end_ms)):
             return Recovery(is_decided=True, inconclusive=Confounded(result.breach, confounder))
         return result
@@ -590,7 +599,7 @@ class SteadyStateEvaluator(Evaluator):
         return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]
 
     def _unobservable_reason(self, task: Task, phase: ProbePhase) -> Observation | None:
-        """Return why the service cannot be observed. Return None if it can, or if another probe sees it fail."""
+        """Return why the service cannot be observed, or None if it can or if another probe already sees it failing."""
         assignments = zip(
             self._monitor_for(task).probe_series,
             self._probe_assignment.nodes_by_probe(task, self._state.nodes),
@@ -607,10 +616,10 @@ class SteadyStateEvaluator(Evaluator):
         return next((obstacle for obstacle in obstacles.values() if obstacle), None)
 
     def _clients_reconnected(self, task: Task) -> bool:
-        """Return whether the clients have reopened all their connections, or the wait for that is over."""
-        off_ms = task.recovering_ms or self._now_ms
-        return self._now_ms - off_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000 or self._clients[""].has_reconnected(
-            task.started_ms, off_ms
+        """Return whether the clients have reopened all their connections, or the wait has timed out."""
+        faults_ended_ms = task.recovering_ms or self._now_ms
+        return self._now_ms - faults_ended_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000 or self._clients[""].has_reconnected(
+            task.started_ms, faults_ended_ms
         )
 
     # ---- Helpers
@@ -624,7 +633,7 @@ class SteadyStateEvaluator(Evaluator):
         return self._now_ms - since_ms >= SAMPLE_DELIVERY_SECONDS * 1000
 
     def _find_confounder(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Confounder | None:
-        """Return what else happened to the service in that time and may be the cause of a failure, or None."""
+        """Return an event in this period, other than the faults, that may have caused a failure, or None."""
         return find_confounder(self._state, task, runs, since_ms, until_ms or self._now_ms)
 
     def _monitor_for(self, task: Task) -> _TaskMonitor:
@@ -666,6 +675,6 @@ def _counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> 
 def _keep_decided(
     stored: tuple[StoredAssertionResult, ...], current: tuple[StoredAssertionResult, ...]
 ) -> tuple[StoredAssertionResult, ...]:
-    """Return the current results, but keep a stored result if the loss of a node has since made it undecidable."""
+    """Return the current results, but keep a decided stored result if a lost node has made the current one unknown."""
     pairs = zip(stored or current, current, strict=True)
     return tuple(old if new.held is None and old.held is not None else new for old, new in pairs)

@@ -1,4 +1,8 @@
-"""Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict."""
+"""Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict.
+
+A probe's summary has two sets of counts: `under` covers only the time in which faults were active, and `whole` covers
+all the time since the first fault. In both, `asked` is the number of requests.
+"""
 
 from __future__ import annotations
 
@@ -56,10 +60,10 @@ def summarize_faults(
     probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
     if not probes:
         return NotCheckedDuringFaults(exposure)
-    answered = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
-    if not answered:
+    probes_with_results = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
+    if not probes_with_results:
         return NoProbeRanDuringFaults(exposure)
-    worst = max(answered, key=lambda summary: (summary.under.bad, summary.under.asked))
+    worst = max(probes_with_results, key=lambda summary: (summary.under.bad, summary.under.asked))
     return FaultsSurvived(
         exposure,
         worst.name,
@@ -72,7 +76,7 @@ def summarize_faults(
 
 
 def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
-    """Return the counts that include the time between and after the faults, or None if they add little."""
+    """Return a probe's counts including the time between and after the faults, or None if that time adds few errors."""
     worst = max(probe_summaries, key=lambda summary: summary.whole.bad - summary.under.bad, default=None)
     if worst is None:
         return None
@@ -105,4 +109,4 @@ def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int
         (run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
     )
     pulse = common_pulse(steps[0]) if len(steps) == 1 else None
-    return sum(active_ms(off_ms - on_ms, pulse) for on_ms, off_ms in intervals)
+    return sum(active_ms(active_until_ms - active_from_ms, pulse) for active_from_ms, active_until_ms in intervals)

@@ -14,7 +14,7 @@ from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnrea
 _REQUIRED_SHARE: Final = 0.9
 """The share of the requested amount that counts as all of it."""
 _REQUIRED_SHARE_IF_CONTENDED: Final = 0.5
-"""The required share for a stressor that competes with the service, and so gets only its fair part of the resource."""
+"""The required share for a fault that competes with the service for a resource, and so gets only part of it."""
 _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
     "cpu_load": ("cpuTime", _REQUIRED_SHARE_IF_CONTENDED),
     "disk_fill": ("diskSpace", _REQUIRED_SHARE),
@@ -25,10 +25,10 @@ _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
 
 
 def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:
-    """Return how a fault of this type fell short in one run, or None if it did enough.
+    """Return how a fault of this type fell short in one run, or None if it was strong enough.
 
-    A fault falls short if it spared connections that it could not read, or if its counter `reached` is clearly below
-    its counter `asked`.
+    A fault falls short if it skipped connections whose traffic it could not read, or if the amount that it achieved
+    (the counter `reached`) is clearly below the requested amount (the counter `asked`).
     """
     if counts := unreadable_connections(effect):
         return ConnectionsUnreadable(counts)

@@ -1,13 +1,12 @@
 """Anytime-valid tests of whether a set of faults breaks a service or is harmless ("holds").
 
 The tests use testing by betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of
-factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality, the probability that it ever
-reaches 1/r is at most r, so a test may be evaluated after every observation.
+factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality, the probability that the
+e-value ever reaches 1/r is at most r, so a test may be evaluated after every observation.
 
 - The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
 - The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
-- The *hold test* shows that a set fails less than the share `MAX_TOLERATED_FAILURE_SHARE` of the requests that it
-  touches.
+- The *hold test* shows that the failure rate of the requests affected by a set is below `MAX_TOLERATED_FAILURE_SHARE`.
 
 `raftchaos/core/explore/DESIGN.md` has the formulas.
 """
@@ -29,7 +28,7 @@ _ALPHA_SPENDING_SPREAD: Final = 8
 _MAX_BLOCKS: Final = 300
 """The number of blocks after which a paired test is abandoned."""
 _MAX_LOOKAHEAD_BLOCKS: Final = 30
-"""The limit of the estimate of how many more blocks a paired test needs."""
+"""The upper limit for the estimate of how many more blocks a paired test needs."""
 
 # The futility score is a heuristic. Abandoning a test cannot cause a false finding, so it needs no guarantee.
 _MAX_FUTILITY_SCORE: Final = 5.0
@@ -40,7 +39,7 @@ _SET_PASSED_PENALTY: Final = 0.27
 _SET_NOT_REACHED_PENALTY: Final = 0.05
 
 INITIAL_HOLD_E_VALUE: Final = 0.5
-"""The initial e-value of a hold test. The other half is added in installments, after failures."""
+"""The initial e-value of a hold test. The remainder up to 1 is added in installments, one after each failure."""
 _HOLD_BET_FRACTION: Final = 0.9
 SUCCESS_FACTOR: Final = 1 + _HOLD_BET_FRACTION * MAX_TOLERATED_FAILURE_SHARE / (1 - MAX_TOLERATED_FAILURE_SHARE)
 """The factor by which a successful request multiplies the e-value of a hold test."""
@@ -104,13 +103,17 @@ class PairedSequentialTest(Struct, array_like=True):
     def interrupt(self) -> None:
         """Account for blocks in flight whose outcomes will never be known.
 
-        Slow failures are the most likely to be among them, so the first such block counts as the worst outcome.
+        Requests that fail slowly are the most likely to be in flight, so the test observes one block with the worst
+        outcome.
         """
         for components in self.e_values:
             components[:] = self._updated(components, -1)
 
     def _updated(self, components: list[float], difference: int) -> list[float]:
-        """Return an e-value's components after a block in which the set failed `difference` more than the subset."""
+        """Return an e-value's components after one block.
+
+        `difference` is 1 if only the full set failed, -1 if only the subset failed, and 0 otherwise.
+        """
         gain = (difference - self.tolerance) / (1 + self.tolerance)
         return [
             component * (1 + bet_fraction * gain)

@@ -1,7 +1,7 @@
 """Detect a service that fails at regular intervals, with or without faults.
 
-A short healthy baseline cannot rule out outages that are further apart than its length. Only the time after the last
-fault can: if the outages continue with the same period, the faults did not cause them.
+A short healthy baseline cannot rule out periodic outages, because it may fall between two of them. The time after the
+last fault decides: if the outages continue with the same period, the faults did not cause them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftchaos.core.evaluation.window_stats import Measurement
 _MAX_PERIOD_RATIO: Final = 1.25
 """Outages count as periodic if the longest time between them is at most this multiple of the shortest."""
 _MIN_OUTAGES_AFTER_FAULTS: Final = 2
-"""The number of outages after the last fault that prove independence. The first one may still be an aftereffect."""
+"""The number of outages after the last fault that prove another cause. The first may still be an aftereffect."""
 
 
 class Periodicity(NamedTuple):
@@ -28,26 +28,26 @@ class Periodicity(NamedTuple):
     """Whether the pattern has continued after the last fault."""
 
 
-def detect_periodicity(measurements: Sequence[Measurement], off_ms: int) -> Periodicity | None:
+def detect_periodicity(measurements: Sequence[Measurement], faults_ended_ms: int) -> Periodicity | None:
     """Return the periodic pattern of the outages, or None if there is none.
 
     There is also no pattern if the service was initially healthy for longer than the period.
 
     Args:
         measurements: All measurements of one probe in a task, in chronological order.
-        off_ms: The time at which the last fault ended.
+        faults_ended_ms: The time at which the last fault ended.
     """
     with_requests = (measurement for measurement in measurements if measurement.total)
     groups = groupby(with_requests, lambda measurement: measurement.is_served)
     outage_starts_ms = [next(group).begin_ms for is_served, group in groups if not is_served]
     spacings_ms = [later - earlier for earlier, later in pairwise(outage_starts_ms)]
-    if not spacings_ms or outage_starts_ms[0] > off_ms:
+    if not spacings_ms or outage_starts_ms[0] > faults_ended_ms:
         return None
     period_ms = min(spacings_ms)
     initially_healthy_ms = outage_starts_ms[0] - measurements[0].begin_ms
     if max(*spacings_ms, initially_healthy_ms) > _MAX_PERIOD_RATIO * period_ms:
         return None
-    outages_after_faults = sum(start_ms > off_ms for start_ms in outage_starts_ms)
+    outages_after_faults = sum(start_ms > faults_ended_ms for start_ms in outage_starts_ms)
     return Periodicity(
         period_ms,
         outage_starts_ms[-1] + int(_MAX_PERIOD_RATIO * period_ms),

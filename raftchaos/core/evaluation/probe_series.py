@@ -1,11 +1,12 @@
 """The series of samples of one probe, and their assignment to fault windows.
 
-A `ProbeSeries` converts samples into measurements, one for each objective of the probe, and feeds them to two kinds of
-objectives: those of each fault window that the measurement falls in, and those that track the *current health* since
-the start of the task's present phase.
+A *fault window* is the time in which one step's faults were active, and an *objective* is a limit that the probe's
+results must meet. A `ProbeSeries` converts each sample into one measurement per objective. It evaluates the
+measurements separately for each fault window, and also for the *current health*, which covers the time since the task's
+present phase (baseline, faults or recovery) began.
 
-Measurements are kept apart by *vantage point*. That is the name of the node if several nodes run the probe
-independently, and otherwise an empty string.
+Measurements are grouped by *vantage point*: the name of the node if several nodes run the probe independently, and
+otherwise an empty string.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ _HISTORY_MS: Final = 300_000
 _AGGREGATION_DELAY_MS: Final = 2_000
 """The wait for all nodes to report a second of traffic. Samples that arrive later are added to the next second."""
 _STALL_WAIT_MS: Final = 12_000
-"""The time after a fault within which some of its stalled requests are answered, if any ever are."""
+"""How long after a fault to wait for its stalled requests. If none is answered by then, none is expected to be."""
 _STRAGGLER_TIMEOUT_MS: Final = 35_000
 """The time after a fault by which all of its requests have ended. Clients rarely wait for more than 30 seconds."""
 _NO_TRAFFIC_SECONDS: Final = 60.0
@@ -96,7 +97,7 @@ class ProbeSeries(ABC):
 
     @abstractmethod
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
-        """Return why the service cannot be observed now by the nodes that are to probe it, or None if it can."""
+        """Return why `nodes`, which are assigned to this probe, cannot observe the service now, or None if they can."""
 
     def awaits_responses(self, now_ms: int, window: FaultWindow) -> bool:
         """Return whether a request that began before the end of the window may still be pending."""
@@ -134,13 +135,17 @@ class ProbeSeries(ABC):
         """The objectives of all vantage points that track the health in the present phase."""
         return [objective for objectives in self._health.values() for objective in objectives]
 
-    def periodicity(self, off_ms: int) -> Periodicity | None:
-        """Return the periodic pattern of the outages, given that the last fault ended at `off_ms`.
+    def periodicity(self, faults_ended_ms: int) -> Periodicity | None:
+        """Return the periodic pattern of the outages, given that the last fault ended at `faults_ended_ms`.
 
         The result is None if there is no pattern, or if the history no longer reaches back to the baseline.
         """
         history = [measurements[0] for vantage, measurements in self._recent if vantage == self._recent[-1][0]]
-        return detect_periodicity(history, off_ms) if history and history[0].begin_ms < self._first_fault_ms else None
+        return (
+            detect_periodicity(history, faults_ended_ms)
+            if history and history[0].begin_ms < self._first_fault_ms
+            else None
+        )
 
     def objectives_in(self, window: FaultWindow) -> list[Objective]:
         """Return the objectives of all vantage points in a window, or empty objectives if it has no measurements."""
@@ -155,7 +160,7 @@ class ProbeSeries(ABC):
         return [objective for objectives in by_window.values() for objective in objectives] or self._new_objectives()
 
     def retain_windows(self, windows: Iterable[FaultWindow]) -> None:
-        """Discard the objectives of all other windows, which have been evaluated."""
+        """Keep the objectives of these windows, and discard those of windows that are already evaluated."""
         keys = {window.key for window in windows}
         self._by_window = {
             (key, vantage): objectives for (key, vantage), objectives in self._by_window.items() if key in keys
@@ -183,8 +188,8 @@ class ProbeSeries(ABC):
         """Pass each measurement to its objective in a window, if it counts for that window."""
         for index, measurement in enumerate(measurements):
             interval = window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad)
-            # A good response proves nothing if its request was sent before the fault. A slow response may have
-            # arrived at the very beginning of its second.
+            # A good response proves nothing if its request was sent before the fault. To find the earliest possible
+            # send time, assume that a slow response arrived at the very beginning of its second.
             answered_ms = measurement.begin_ms if measurement.slowest_ms > 1000 else measurement.end_ms
             sent_ms = answered_ms - measurement.slowest_ms
             if interval and (measurement.bad or sent_ms >= interval[0]):
@@ -358,7 +363,7 @@ class TrafficSeries(ProbeSeries):
         return status
 
     def _has_unprocessed_errors(self) -> bool:
-        """Return whether a second that is not processed yet already exceeds the share that an objective allows."""
+        """Return whether an unprocessed second already has a higher share of bad requests than an objective allows."""
         return any(
             bad > objective.allowed_share * total
             for sample in self._unprocessed.values()

@@ -30,8 +30,7 @@ from raftchaos.model.state.tasks import Task
 CONFIRMATION_SECONDS: Final = 10.0
 """The time for which a service is still observed after it has recovered.
 
-Connection pools and load balancers often fail once more, when they reuse a connection or a server that they had given
-up.
+Connection pools and load balancers often fail once more, when they retry a connection or a server that failed earlier.
 """
 
 _MAX_SAMPLING_SECONDS: Final = 180.0
@@ -57,27 +56,27 @@ class Recovery(NamedTuple):
     """The evidence that the service also fails without faults."""
 
 
-def evaluate_recovery(now_ms: int, task: Task, off_ms: int, statuses: list[SloStatus]) -> Recovery:
+def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> Recovery:
     """Return whether the service recovered in time and has stayed healthy for long enough.
 
     Args:
         now_ms: The current time.
         task: The task.
-        off_ms: The time at which the last fault ended.
+        faults_ended_ms: The time at which the last fault ended.
         statuses: The current status of each probe that applies after the faults.
     """
     limit_seconds = task.orchestration.recover_within_seconds
     if not statuses:
         return Recovery(is_decided=True)
-    unmet = [status for status in statuses if not status.holds]
-    late = [status for status in statuses if status.last_unhealthy_ms - off_ms > limit_seconds * 1000]
-    if unmet:
-        breached = [status for status in unmet if status.holds is False and status in late]
-        worst = breached[0] if breached else unmet[0]
-        grace_seconds = slowest_probe_seconds(task) if breached else decision_timeout_seconds(task, unmet)
-        if now_ms - off_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
+    unmet_statuses = [status for status in statuses if not status.holds]
+    late_statuses = [status for status in statuses if status.last_unhealthy_ms - faults_ended_ms > limit_seconds * 1000]
+    if unmet_statuses:
+        breached = [status for status in unmet_statuses if status.holds is False and status in late_statuses]
+        worst = breached[0] if breached else unmet_statuses[0]
+        grace_seconds = slowest_probe_seconds(task) if breached else decision_timeout_seconds(task, unmet_statuses)
+        if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
             return Recovery(is_decided=False)
-        assert worst.observation is not None  # Only a status that holds has none.
+        assert worst.observation is not None  # Only a met objective lacks an observation.
         if breached:
             return Recovery(
                 is_decided=True,
@@ -86,17 +85,21 @@ def evaluate_recovery(now_ms: int, task: Task, off_ms: int, statuses: list[SloSt
             )
         return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst.observation))
 
-    recovered_ms = max([off_ms, *(status.healthy_since_ms for status in statuses)]) - off_ms
-    if now_ms - off_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:
+    recovered_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
+    if now_ms - faults_ended_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:
         return Recovery(is_decided=False)
-    if late:
+    if late_statuses:
         finding = RecoveredLate(recovered_ms, limit_seconds)
-        return Recovery(is_decided=True, breach=finding, breach_interval=(off_ms, off_ms + recovered_ms))
+        return Recovery(
+            is_decided=True, breach=finding, breach_interval=(faults_ended_ms, faults_ended_ms + recovered_ms)
+        )
     if recovered_ms >= limit_seconds * 1000:
         return Recovery(is_decided=True, inconclusive=FirstSeenHealthyLate(recovered_ms, limit_seconds))
     # Only probes that were ever unhealthy contribute to the reported recovery time.
-    healthy_since_ms = max([off_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)])
-    return Recovery(is_decided=True, recovered_ms=healthy_since_ms - off_ms)
+    healthy_since_ms = max(
+        [faults_ended_ms, *(status.healthy_since_ms for status in statuses if status.last_unhealthy_ms)]
+    )
+    return Recovery(is_decided=True, recovered_ms=healthy_since_ms - faults_ended_ms)
 
 
 def evaluate_one_shot_recovery(

@@ -38,9 +38,9 @@ _BASELINE_TIMEOUT_MS: Final = 60_000
 _MIN_EVIDENCE_SECONDS: Final = 3
 """The shortest pause, and the shortest time under faults, from which anything is concluded."""
 _MIN_MISSED_REQUESTS: Final = 5
-"""The number of requests that would normally arrive in a pause. Fewer than 1% of such pauses occur by chance."""
+"""The fewest requests that a pause must have missed at the usual rate. Under 1% of such pauses occur by chance."""
 MAX_BREAKER_PAUSE_SECONDS: Final = 5
-"""The longest pause that the test for a circuit breaker looks for. A rate that needs a longer pause is too low."""
+"""The longest pause that the circuit breaker test looks for. Traffic that needs a longer one is too sparse to test."""
 
 
 class AssertionFinding(NamedTuple):
@@ -81,7 +81,7 @@ class RequestRateSeries:
         self._counts_by_second: dict[int, tuple[int, int]] = {}
 
     def on_sample(self, sample: ProbeSample) -> None:
-        """Add one second of one node. Unlike in other samples, `at_ms` is the start of the second."""
+        """Add one node's counts for one second. Unlike in other samples, `at_ms` is the start of the second."""
         second = sample.at_ms // 1000
         requests, connections = sample.counts[0]
         if second in self._counts_by_second or len(self._counts_by_second) < _MAX_STORED_SECONDS:
@@ -134,7 +134,8 @@ class RequestRateSeries:
             return AssertionFinding(FaultsTooShortForBreaker(self._proxy, fault_rate, period.duration_seconds))
         return AssertionFinding(RequestsContinued(self._proxy, fault_rate, limit_seconds), False)
 
-    # The rate of a second is the larger of its two counts, because a connection may break before its request is seen.
+    # A second's rate is the larger of its request and connection counts, because a connection may break before its
+    # request is seen.
 
     def _baseline_rates(self, period: FaultPeriod) -> Sequence[int]:
         """Return the rate in each second before the first fault.
@@ -150,7 +151,11 @@ class RequestRateSeries:
 
     def _fault_rates(self, period: FaultPeriod) -> Sequence[int]:
         """Return the rate in each second that lies entirely under the faults."""
-        seconds = (second for on_ms, off_ms in period.intervals for second in range(on_ms // 1000 + 1, off_ms // 1000))
+        seconds = (
+            second
+            for active_from_ms, active_until_ms in period.intervals
+            for second in range(active_from_ms // 1000 + 1, active_until_ms // 1000)
+        )
         return [max(self._counts_by_second[second]) for second in seconds if second in self._counts_by_second]
 
     def _baseline_shortage(self, baseline_rates: Sequence[int]) -> TooFewBaselineRequests | None:

@@ -29,7 +29,7 @@ class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
 
 
 class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
-    """All requests of the loads of a task or, without a task, all requests through the proxies of a node."""
+    """The source for client traffic: a task's generated load or, if there is no task, a node's proxied requests."""
 
 
 SampleSource = ProbeSource | AssertionSource | ClientTrafficSource
@@ -39,7 +39,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """The result of one execution of a probe, or of one second of traffic."""
 
     at_ms: Count
-    """The time at which the probe started or the second ended, by the clock of the log."""
+    """The time at which the probe started or the second ended, on the clock of the replicated log."""
     counts: tuple[tuple[Count, Count], ...]
     """One pair (total, bad) for each objective of the probe.
 
@@ -78,13 +78,15 @@ class SampleBatch(PeerMessage, frozen=True):
     """The message in which a node sends samples to the leader."""
 
     incarnation: Count
+    """The number that identifies the current start of the sending peer."""
     first: Count
     """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
     readings: tuple[TaskSample, ...]
+    """The samples, in the order of their sequence numbers."""
 
 
 class SampleAck(PeerMessage, frozen=True):
-    """The acknowledgment that the leader of a term has a node's samples up to the sequence number `last`."""
+    """The leader's acknowledgment that it has received a node's samples up to the sequence number `last`."""
 
     term: Count
     incarnation: Count

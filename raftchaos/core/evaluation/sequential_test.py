@@ -30,7 +30,10 @@ RESERVE_SPENDING_BLOCKS: Final = 100
 _FAST_BETTOR_CAPITAL: Final = 0.5
 """The initial capital of the fast bettor, which bets on a breach that is present from the first second."""
 _INITIAL_RESERVE_FRACTION: Final = 0.2
-"""The part of the reserve that the block bettors receive at the start. With more, a burst would be a breach."""
+"""The part of the reserve that the block bettors receive at the start.
+
+With a larger part, a single tolerated burst of failures could be reported as a breach.
+"""
 
 
 class SequentialBreachTest:
@@ -114,8 +117,8 @@ class SequentialBreachTest:
 class _FastBettor:
     """A bettor that reinvests its gains every second, at the largest of the `BET_FRACTIONS`.
 
-    Of its most profitable `burst_seconds` consecutive seconds, only one counts. It therefore tolerates one burst of
-    that length, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its capital.
+    The gains of its best `burst_seconds - 1` consecutive seconds are disregarded. It therefore tolerates one burst of
+    `burst_seconds`, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its capital.
     """
 
     def __init__(self, capital: float, burst_seconds: int) -> None:

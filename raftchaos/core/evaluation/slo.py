@@ -64,25 +64,28 @@ _HANDOVER_GAP_MS: Final = 5_000
 """The time, beyond the tolerated outage, for which samples may be missing when another node takes over a probe."""
 
 _ALPHA_RELAXATION: Final = 3
-"""The factor on alpha in the final tests. It is affordable because few errors remain without the worst burst."""
+"""The factor by which alpha is raised in the tests at the end of a window.
+
+False alarms stay rare nevertheless, because few errors remain once the worst burst is excluded.
+"""
 _BASELINE_P_VALUE: Final = 0.05
-"""The significance level at which the baseline must have had fewer errors than the window."""
+"""The significance level of the test that the baseline had a lower error rate than the window."""
 
 _RECOVERED_P_VALUE: Final = 0.001
 """A healthy streak with a p-value below this proves that the service has recovered."""
 _MAYBE_RECOVERED_P_VALUE: Final = 0.1
 """A healthy streak with a p-value of at most this suggests a recovery, so no breach is reported."""
 _HALF_DOWN_P_VALUE: Final = 0.05
-"""The accepted probability that a service appears healthy although half of it is down."""
+"""The accepted probability that a service appears healthy although half of its requests fail."""
 _MIN_HEALTHY_STREAK_MS: Final = 7_000
-"""The duration of the healthy streak that a healthy service needs. A shorter one could miss that half of it is down."""
+"""The shortest healthy streak that shows health. A shorter one could miss that half of the service is down."""
 _CONCLUSIVE_MEASUREMENTS: Final = 100
 """The number of measurements that suffices to decide whether intermittent failures have stopped."""
 
 _MAX_TRAFFIC_COVERAGE_MS: Final = 10_000
 """The longest time that one second of traffic covers if no further requests follow."""
 _THROUGHPUT_HEADROOM: Final = 0.1
-"""The relative margin above the minimum throughput that still counts, and so can make up for a slow second."""
+"""The relative margin above the minimum throughput that earns credit, which can make up for a slow second."""
 _THROUGHPUT_BLOCK_SECONDS: Final = 5
 """The number of seconds over which throughput is summed, because sparse requests arrive unevenly."""
 _MIN_OUTAGE_MEASUREMENTS: Final = 2
@@ -118,7 +121,7 @@ class Objective:
     _staleness_ms = MAX_INT64
     """The age at which the last measurement no longer describes the present."""
     _longest_stall_ms = 0
-    """The longest time by which a response exceeded the baseline's slowest one, minus `_LATENCY_JITTER_MS`."""
+    """The most by which a response took longer than the baseline's slowest response plus `_LATENCY_JITTER_MS`."""
     _baseline_latency_ms = 0
     """The longest response time in the baseline."""
 
@@ -164,7 +167,7 @@ class Objective:
     def observe_partial(self, measurement: Measurement) -> None:
         """Count requests that lie only partly within the window.
 
-        If any of them is bad, the preceding good measurement no longer covers any time.
+        If any of them is bad, the time since the preceding good measurement no longer counts as observed to be healthy.
         """
         self.stats.add_counts(measurement)
         if measurement.bad:
@@ -304,7 +307,7 @@ class Objective:
 
     @property
     def is_down(self) -> bool:
-        """Whether the last measurement was not served."""
+        """Whether the service is in an outage, according to the last measurement."""
         return self.stats.current_outage(0).measurements > 0
 
     def looks_breached(self, now_ms: int) -> bool:
@@ -362,7 +365,7 @@ class Objective:
     # ---- Counts
 
     def _is_within_share(self, total: float, bad: float) -> bool:
-        """Return whether no request was bad, or so few that one more would also be allowed.
+        """Return whether no request was bad, or so few were that one more bad request would still be allowed.
 
         The margin ensures that a pass never depends on a single request.
         """
@@ -458,8 +461,8 @@ class ThroughputObjective(TrafficObjective):
     """The objective that more than a minimum number of requests per second succeed.
 
     The shortfall in each block of `_THROUGHPUT_BLOCK_SECONDS` is treated as a share of bad requests, so that the tests
-    for errors apply to it. Blocks are too coarse for outages and request counts, which a second objective therefore
-    takes from the individual seconds.
+    for errors can be reused. Blocks are too coarse to measure outages and request counts, so an inner
+    `TrafficObjective` measures both per second.
     """
 
     def __init__(self, probe: ResolvedProbe, min_rate: float, alpha: float) -> None:

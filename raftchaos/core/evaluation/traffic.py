@@ -50,7 +50,7 @@ class ClientTraffic:
         self._reported_until_ms: dict[str, int] = {}
 
     def on_sample(self, node: str, sample: ProbeSample) -> None:
-        """Add one second of one node's traffic."""
+        """Add one node's traffic for one second."""
         self._reported_until_ms[node] = sample.at_ms
         second = sample.at_ms // 1000
         total, bad = sample.counts[0]
@@ -75,14 +75,16 @@ class ClientTraffic:
             self._connections_by_second.pop(oldest, None)
             self._stalled_seconds.discard(oldest)
 
-    def has_reconnected(self, first_ms: int, off_ms: int) -> bool:
-        """Return whether, at some time after `off_ms`, clients had as many open connections as at `first_ms`.
+    def has_reconnected(self, first_ms: int, faults_ended_ms: int) -> bool:
+        """Return whether, at any time since the faults ended, clients had as many open connections as at `first_ms`.
 
         This matters because a pool discovers a dead connection, and fails once more, only when it uses that connection.
         """
         initial_connections = self._connections_by_second.get(first_ms // 1000, 0)
         later_counts = (
-            connections for second, connections in self._connections_by_second.items() if second > off_ms // 1000
+            connections
+            for second, connections in self._connections_by_second.items()
+            if second > faults_ended_ms // 1000
         )
         return not initial_connections or any(connections >= initial_connections for connections in later_counts)
 
@@ -182,7 +184,7 @@ class _Backlog(NamedTuple):
     """The usual number of pending requests before the window."""
     has_long_polls: bool
     excess: int = 0
-    """The number of additional requests that were pending at the end of the last interval, and may still be."""
+    """The number of requests above `baseline` that were pending when the fault last ended, and may still be."""
     interval_end_ms: int = 0
 
 
@@ -247,7 +249,7 @@ class StragglerTracker:
         return backlog is not None and backlog.excess > 0 and self._oldest_sent_ms < window.end_ms
 
     def give_up(self, window: FaultWindow) -> int:
-        """Stop waiting for a window's stragglers, and return how many count as failed. Long polls do not."""
+        """Stop waiting for a window's stragglers, and return how many count as failed (none if they are long polls)."""
         if not self.has_stragglers(window):
             return 0
         backlog = self._backlogs.pop(window.key)

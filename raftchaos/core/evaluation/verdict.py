@@ -1,8 +1,11 @@
 """Derive the final status of a task, and its verdict, from its runs and the evaluation of its service.
 
-The status says whether the experiment was carried out. The verdict says what it showed about the service: *failed* if
-an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed* if nothing
-was checked, and otherwise *inconclusive*.
+The status says whether the experiment was carried out. The verdict says what the experiment showed about the service:
+*failed* if an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed*
+if nothing was checked, and otherwise *inconclusive*.
+
+The fields of an `Evaluation` hold reasons: `broken` for a failed recovery, `unknown` for an inconclusive result,
+`survived` for the faults that the service withstood, and `anyway` for outages that also occur without faults.
 """
 
 from __future__ import annotations
@@ -88,7 +91,7 @@ def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tupl
     if evaluation.anyway:
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.anyway)
     if task.judged.broke_in is None:
-        # It ended between two steps because the service did not recover, and its explanation already says so.
+        # The task ended between two steps because the service did not recover, as the explanation already says.
         return Verdict.FAILED, task.explanation
     return Verdict.FAILED, task.explanation.extended(evaluation.broken or errors_outside_faults(evaluation.probes))
 
@@ -100,22 +103,22 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         return Verdict.INCONCLUSIVE, Explanation.of(None, NoNodeMatched())
     searches = list(bisection.breaking_points(progress))
     breaking_points = [point for point, _ in searches]
-    position = progress.rollout_position
+    rollout_position = progress.rollout_position
 
     if evaluation.broken:
         return Verdict.FAILED, Explanation.of(
-            ReasonCategory.STEADY_STATE, evaluation.broken, evaluation.survived, position
+            ReasonCategory.STEADY_STATE, evaluation.broken, evaluation.survived, rollout_position
         )
     if violated := first_assertion(evaluation, held=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.survived)
-    if any(stages.breaks == 0 for _, stages in searches):
+    if any(bracket.breaks == 0 for _, bracket in searches):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.survived)
 
     if missing := missing_evidence(progress):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
     if evaluation.unknown:
         return Verdict.INCONCLUSIVE, Explanation.of(
-            ReasonCategory.UNKNOWN, *breaking_points, evaluation.unknown, position
+            ReasonCategory.UNKNOWN, *breaking_points, evaluation.unknown, rollout_position
         )
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
@@ -130,9 +133,10 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
 
 
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
-    """Return the verdict of a task whose assertions all hold, but which had no probe under or after its faults.
+    """Return the verdict of a task whose assertions all hold, but which had no probe during or after its faults.
 
-    Only a write audit proves that the service is alive. A dead service also satisfies the other assertions.
+    Only a write audit (`AssertionKind.LEDGER`), which reads confirmed writes back, proves that the service is alive. A
+    dead service also satisfies the other assertions.
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.claim is AssertionKind.LEDGER:
@@ -160,7 +164,7 @@ def first_failure(progress: Progress) -> StepFailed | None:
 
 
 def step_failure(progress: Progress, index: int, slot: str, state: SlotState) -> StepFailed:
-    """Return the failure of a step, taken from the last attempt in one of its slots."""
+    """Return the failure of a step, taken from the last attempt in one of its slots (its units of work)."""
     step = progress.task.orchestration.steps[index]
     run = progress.attempts(index, slot)[-1]
     outcome: StepOutcome = "notRun"

@@ -70,7 +70,7 @@ class Outage(NamedTuple):
     """A sequence of consecutive measurements that were not served. The default value means no outage."""
 
     min_ms: int = 0
-    """A lower bound on the length: from the first failed request until the last one had waited for a while."""
+    """A lower bound on the length: from the start of the first failed request to partway through the last one."""
     max_ms: int = 0
     """An upper bound on the length: the time between the served measurements before and after the outage."""
     measurements: int = 0
@@ -201,8 +201,8 @@ class WindowStats:
     def covered_ms(self, until_ms: int) -> int:
         """Return for how long the service was observed to serve requests before `until_ms`.
 
-        A slow request is evidence about one moment only. Therefore either the seconds in which requests waited count,
-        or the seconds in which they were answered, but not both.
+        A slow request is evidence about one moment only, so it must not count both while it waits and when it is
+        answered. The result is the larger of the two totals.
         """
         return max(self._coverage_until(until_ms))
 
@@ -218,7 +218,7 @@ class WindowStats:
         """Record the time before a measurement as a gap if it is longer than the probe's schedule explains."""
         begin_ms = measurement.begin_ms
         if begin_ms < self.last_begin_ms:
-            # A new leader is receiving the samples of the node that probed earlier, and they fill the gap.
+            # A new leader is receiving older samples, from the node that ran the probe before. They fill the gap.
             self.longest_gap_ms = 0
         gap_ms = begin_ms - (max(self._last_end_ms, self._interval[0]) or begin_ms)
         self.initial_gap_ms = min(self.initial_gap_ms, begin_ms - self._interval[0])
@@ -389,10 +389,11 @@ class WindowStats:
 
     def _update_recent(self, measurement: Measurement, late_failures: float) -> None:
         """Slide the window of the measurements that can form one burst with this one."""
-        # Requests that hung may all end in the same second. A burst includes only as many as usually arrive in it.
+        # Requests that hung may all end in the same second, so limit a burst to the number that usually arrives during
+        # its length.
         burst_capacity = (self._burst_ms / 1000 + _BURST_ALLOWANCE_SECONDS) * self.total / (self.measurements + 1)
         excess = max(0.0, late_failures - burst_capacity)
-        # A new leader may receive the samples of the node that probed earlier after those of its successor.
+        # If the probe moved between nodes, a new leader may receive the first node's samples after the second node's.
         while self._recent and self._recent[-1].begin_ms > measurement.begin_ms:
             self._recent.pop()
         if self._burst_ms:

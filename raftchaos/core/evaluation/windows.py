@@ -1,10 +1,12 @@
 """Fault windows: the periods in which the faults of each step of a task were actually active.
 
-The steady state is evaluated separately for each fault window. A window consists of one or more *intervals*, because a
-step may have several runs, and a fault may pulse. A *one-shot* fault, such as killing a process, is over at once, but
-its effects last. Its window therefore stays open until it has been evaluated.
+The service is evaluated separately for each fault window. A window consists of one or more *intervals*, because a step
+may have several runs, and a fault may *pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as
+killing a process, is over at once, but its effects last. The window of such a fault therefore stays open until it has
+been evaluated.
 
-All times are milliseconds by the clock of the log. `MAX_INT64`, the largest timestamp, stands for an open end.
+All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, the largest timestamp, stands for an open
+end.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ WindowKey = tuple[int, int, str, tuple[int, ...]]
 """Identifies a fault window by its iteration, step, node and pulse timing."""
 
 _REVERT_MARGIN_MS: Final = 250
-"""A response that arrives this shortly before the recorded end of a fault may have come after the revert."""
+"""A response that arrives within this time before the recorded end of a fault may have come after the revert."""
 _MIN_SEPARATE_PULSE_MS: Final = 2_000
 """A pulse shorter than this may not contain a whole second of traffic."""
 
@@ -92,12 +94,12 @@ class FaultWindow(NamedTuple):
     def interval_for(self, begin_ms: int, end_ms: int, *, good: bool) -> Interval | None:
         """Return the active interval that a request counts for, or None if it counts for none.
 
-        The request must have begun within the interval. A good request must also have ended within it, because it
-        proves nothing otherwise. A bad request may end later.
+        The request must have begun within the interval. A successful (`good`) request must also have ended within the
+        interval, because it may have succeeded only after the revert. A bad request may end later.
         """
-        for on_ms, off_ms in self.intervals:
-            if on_ms <= begin_ms < off_ms:
-                interval = self._pulse_interval(begin_ms, on_ms, off_ms)
+        for active_from_ms, active_until_ms in self.intervals:
+            if active_from_ms <= begin_ms < active_until_ms:
+                interval = self._pulse_interval(begin_ms, active_from_ms, active_until_ms)
                 if interval is None or (good and end_ms > interval[1] - _REVERT_MARGIN_MS):
                     return None
                 return interval
@@ -105,16 +107,23 @@ class FaultWindow(NamedTuple):
 
     def active_duration_ms(self, until_ms: int) -> int:
         """Return the total time for which the faults were active before `until_ms`."""
-        return sum(active_ms(max(0, min(off_ms, until_ms) - on_ms), self.pulse) for on_ms, off_ms in self.intervals)
+        return sum(
+            active_ms(max(0, min(active_until_ms, until_ms) - active_from_ms), self.pulse)
+            for active_from_ms, active_until_ms in self.intervals
+        )
 
-    def _pulse_interval(self, at_ms: int, on_ms: int, off_ms: int) -> Interval | None:
+    def _pulse_interval(self, at_ms: int, active_from_ms: int, active_until_ms: int) -> Interval | None:
         """Return the pulse that contains `at_ms` within an interval, or None if that time is between pulses."""
         if self.pulse is None:
-            return on_ms, off_ms
+            return active_from_ms, active_until_ms
         delay_ms, pulse_ms, gap_ms = pulse_timing_ms(self.pulse)
-        pulse_number, offset_ms = divmod(at_ms - on_ms - delay_ms, pulse_ms + gap_ms)
+        pulse_number, offset_ms = divmod(at_ms - active_from_ms - delay_ms, pulse_ms + gap_ms)
         begin_ms = at_ms - offset_ms
-        return (begin_ms, min(begin_ms + pulse_ms, off_ms)) if pulse_number >= 0 and offset_ms < pulse_ms else None
+        return (
+            (begin_ms, min(begin_ms + pulse_ms, active_until_ms))
+            if pulse_number >= 0 and offset_ms < pulse_ms
+            else None
+        )
 
 
 def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
@@ -205,14 +214,14 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
         if not run.active_ms:
             continue
         pulse = common_pulse(task.orchestration.steps[run.id.step])
-        off_ms = run.ended_ms or run.active_ms
+        active_until_ms = run.ended_ms or run.active_ms
         delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse) if pulse else (0, 0, 0)
         first_ms = run.active_ms + delay_ms
-        if pulse_ms >= _MIN_SEPARATE_PULSE_MS and first_ms < off_ms:
-            pulse_starts = range(first_ms, off_ms, pulse_ms + gap_ms)
-            intervals += [(start_ms, min(start_ms + pulse_ms, off_ms)) for start_ms in pulse_starts]
+        if pulse_ms >= _MIN_SEPARATE_PULSE_MS and first_ms < active_until_ms:
+            pulse_starts = range(first_ms, active_until_ms, pulse_ms + gap_ms)
+            intervals += [(start_ms, min(start_ms + pulse_ms, active_until_ms)) for start_ms in pulse_starts]
         else:
-            intervals.append((min(first_ms, off_ms), off_ms))
+            intervals.append((min(first_ms, active_until_ms), active_until_ms))
     return merge_intervals(intervals)
 
 

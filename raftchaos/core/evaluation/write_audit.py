@@ -1,11 +1,12 @@
-"""Evaluate a write audit: whether the writes that a service confirmed to a load can still be read.
+"""Evaluate a write audit: whether the writes that a service confirmed to a load generator can still be read.
 
-Each node that sends the load keeps a *write log* in memory, compares it with the store after the faults, and reports
-the result to the leader (see `raftchaos.core.stats.write_audit`). A defect in any write log fails the experiment.
+Each node that sends the load keeps a *write log* in memory, compares it with the service's store after the faults, and
+reports the result to the leader (see `raftchaos.core.stats.write_audit`). A lost, duplicated or reordered write fails
+the experiment, unless the experiment allows that defect. Experiment documents call the write audit a `ledger`.
 
-The audit passes only if every write log that the leader knows of was compared, and if every node that shared the load
-had one open before the first fault. A write log that is lost with its node or process therefore makes the result
-unknown, even for a leader that never received a report about it.
+The audit passes only if every known write log was compared, and if every node that shared the load had opened a write
+log before the first fault. A write log that is lost with its node or process therefore makes the result unknown, even
+if the current leader never received a report about that log.
 """
 
 from __future__ import annotations
@@ -52,14 +53,17 @@ class WriteAuditEvaluator:
     """Collects the reports of the nodes for the write audit of one load, and evaluates them."""
 
     def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
-        sends = next(load.sends for load in orchestration.load if load.name == load_name)
-        assert sends.ledger is not None  # The assertion exists only for a load with a write audit.
+        load_parameters = next(load.sends for load in orchestration.load if load.name == load_name)
+        assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
         self._load = load_name
-        self._allowed_defects = sends.ledger.allow or ()
+        self._allowed_defects = load_parameters.ledger.allow or ()
         # If writes are read back individually, the last one gets its own time to settle.
-        settle_seconds = sends.ledger.settle_seconds * (2 if sends.ledger.read else 1)
+        settle_seconds = load_parameters.ledger.settle_seconds * (2 if load_parameters.ledger.read else 1)
         self._timeout_ms = 1000 * (
-            settle_seconds + sends.timeout_seconds + read_timeout_seconds(orchestration) + _REPORT_DELAY_SECONDS
+            settle_seconds
+            + load_parameters.timeout_seconds
+            + read_timeout_seconds(orchestration)
+            + _REPORT_DELAY_SECONDS
         )
         self._reports: dict[str, _WriteLogReport] = {}
 
@@ -81,22 +85,24 @@ class WriteAuditEvaluator:
         timed_out = now_ms - failing.opened_ms > _FIRST_WRITE_TIMEOUT_MS
         return NoWriteConfirmed(self._load, failing.node, failing.status.failure), timed_out
 
-    def awaits_comparison(self, now_ms: int, off_ms: int, nodes: Collection[str]) -> bool:
-        """Return whether any of the nodes has yet to compare its write log. The faults ended at `off_ms`."""
-        if now_ms - off_ms >= self._timeout_ms:
+    def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
+        """Return whether any of the nodes has yet to compare its write log with the store."""
+        if now_ms - faults_ended_ms >= self._timeout_ms:
             return False
         latest_by_node = {report.node: report.status for report in self._reports.values() if report.node in nodes}
         return not self._reports or not all(status.closed for status in latest_by_node.values())
 
-    def evaluate(self, on_ms: int) -> tuple[WritesVerified | WriteAuditGap, bool | None]:
+    def evaluate(self, faults_started_ms: int) -> tuple[WritesVerified | WriteAuditGap, bool | None]:
         """Return the result of the comparison, and whether the audit passed (None if that is unknown).
 
         Args:
-            on_ms: The time at which the first fault began.
+            faults_started_ms: The time at which the first fault began.
         """
         compared = [report for report in self._reports.values() if report.status.findings is not None]
-        inconclusive_reason = self._inconclusive_reason(on_ms)
-        defects = {defect: _defective_writes(compared, field, on_ms) for defect, field in _FIELD_BY_DEFECT.items()}
+        inconclusive_reason = self._inconclusive_reason(faults_started_ms)
+        defects = {
+            defect: _defective_writes(compared, field, faults_started_ms) for defect, field in _FIELD_BY_DEFECT.items()
+        }
         is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed_defects)
         if inconclusive_reason and not is_breached:
             return inconclusive_reason, None
@@ -113,7 +119,7 @@ class WriteAuditEvaluator:
         )
         return result, not is_breached
 
-    def _inconclusive_reason(self, on_ms: int) -> WriteAuditGap | None:
+    def _inconclusive_reason(self, faults_started_ms: int) -> WriteAuditGap | None:
         """Return why the write logs do not account for all writes, or None if they do."""
         reports = self._reports.values()
         for node, _, status in reports:
@@ -121,19 +127,19 @@ class WriteAuditEvaluator:
                 return LedgerNotCompared(self._load, node)
             if status.failure is not None:
                 return LedgerComparisonFailed(self._load, node, status.failure)
-        complete_logs = sum(report.opened_ms <= on_ms and report.status.confirmed > 0 for report in reports)
+        complete_logs = sum(report.opened_ms <= faults_started_ms and report.status.confirmed > 0 for report in reports)
         if complete_logs < max((report.status.senders for report in reports), default=1):
             return LedgerLost(self._load)
         return None
 
 
-def _defective_writes(reports: Sequence[_WriteLogReport], field: str, on_ms: int) -> DefectiveWrites | None:
-    """Combine the writes in one field of the reports' findings, timed from `on_ms`, or return None."""
+def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_started_ms: int) -> DefectiveWrites | None:
+    """Merge one kind of defect (`field`) across the reports, with times relative to the first fault, or return None."""
     affected = [(report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count]
     if not affected:
         return None
     sent_ms = [
-        report.opened_ms - on_ms + offset_ms
+        report.opened_ms - faults_started_ms + offset_ms
         for report, writes in affected
         for offset_ms in (writes.first_ms, writes.last_ms)
     ]

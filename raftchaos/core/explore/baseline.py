@@ -1,7 +1,8 @@
 """Measures how an endpoint behaves without faults, and how much latency each single fault adds.
 
-The measurements come from *control trials*, which carry a trial token but no faults, and from *non-participants*, which
-carry no token. A response is *suspicious* if it resembles an error that the document does not define as a failure.
+A *trial* is a request that the search for weak spots has marked with a token and a set of faults. The measurements come
+from *control trials*, which carry a token but no faults, and from *non-participants*, which carry no token. A response
+is *suspicious* if it looks like an error, but the experiment does not define it as a failure.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ INITIAL_CONTROLS: Final = 12
 MIN_SOLO_SAMPLES: Final = 3
 """The number of trials that each fault gets alone, to measure the latency and the retries that it causes."""
 MAJORITY: Final = 0.5
-"""The share of control trials from which an outcome counts as the endpoint's normal behavior."""
+"""An outcome is normal for an endpoint if at least this share of its control trials have it."""
 _AVERAGING_WINDOW: Final = 200
 """The number of control trials that the moving averages span."""
 _KEPT_DURATIONS: Final = 15
@@ -51,7 +52,7 @@ class Baseline(Struct, array_like=True):
     """The moving average of the share of control trials with a suspicious response."""
     durations_ms: list[float] = []
     solo_samples: dict[int, list[tuple[float, int]]] = {}
-    """For each fault, the added latency in ms and the number of calls to its proxy in its latest trials alone."""
+    """For each fault, the added latency in ms and the number of calls to its proxy, from trials with no other fault."""
     initial_reach: dict[str, int] = {}
     """A copy of `controls_reaching` after the initial control trials, before any fault could have changed the service.
     """
@@ -66,10 +67,10 @@ class Baseline(Struct, array_like=True):
         return failed >= _BURST_MIN_FAILURES and failed > requests * burst_rate
 
     def reclassify(self, outcome: TrialOutcome, *, control: bool) -> TrialOutcome:
-        """Return an outcome classified relative to the control trials, and remember it if it is one of them.
+        """Reclassify an outcome by comparing it with the control trials. A control's own outcome is also remembered.
 
         The response that most control trials get is correct, even if it is a redirect. An ordinary response is
-        suspicious if no control trial gets one.
+        suspicious if no control trial gets an ordinary one.
         """
         if outcome.result in (ResponseClass.FAILED, ResponseClass.LATE):
             return outcome
@@ -95,7 +96,7 @@ class Baseline(Struct, array_like=True):
             self.initial_reach = dict(self.controls_reaching)
 
     def record_solo_trial(self, fault: int, extra_ms: float, calls: int) -> None:
-        """Record a trial that had only this fault, apart from the faults that lead a request to its proxy."""
+        """Record a trial that had only this fault, plus any faults needed to make the request reach its proxy."""
         self.solo_samples[fault] = [*self.solo_samples.get(fault, []), (round(extra_ms), calls)][-_KEPT_SOLO_SAMPLES:]
 
     @property
@@ -113,7 +114,7 @@ class Baseline(Struct, array_like=True):
 
     @property
     def conservative_suspicious_rate(self) -> float:
-        """`suspicious_rate` shrunk toward 0 while data is scarce, since an overestimate lets a harmful set hold."""
+        """`suspicious_rate`, shrunk toward 0 while data is scarce. An overestimate could hide harmful faults."""
         return (
             self.suspicious_rate * self.controls / (self.controls + INITIAL_CONTROLS)
             if self.suspicious_rate < MAJORITY
@@ -127,6 +128,6 @@ class Baseline(Struct, array_like=True):
 
     @property
     def is_noisy(self) -> bool:
-        """Whether so many control trials fail that no set can be proven to hold."""
+        """Whether so many control trials fail that no set of faults can be proven harmless."""
         recent_failures = self.failure_rate * min(self.controls, _AVERAGING_WINDOW)
         return self.failure_rate >= _NOISY_FAILURE_RATE and recent_failures >= _NOISY_MIN_FAILURES

@@ -1,8 +1,11 @@
 """Detects that a circuit breaker in the service is open.
 
-A *detour* is a request that skips a proxy that all initial control trials used, and reaches one that none of them used,
-although none of its own faults sent it there. Consecutive detours indicate an open breaker. Faults are then paused,
-because a fault of the fallback alone would appear to be a weak spot.
+A *trial* is a request with a chosen set of faults, and a *control trial* has none. The initial control trials establish
+the normal path through the service's proxies. A *detour* is a trial that skips a proxy on that path and reaches a new
+proxy instead, although none of its own faults diverted it.
+
+Consecutive detours indicate an open breaker. Faults are then paused, because all requests depend on the fallback, so a
+single fault there would wrongly appear to break the service.
 """
 
 from __future__ import annotations
@@ -17,9 +20,12 @@ _DETOURS_TO_PAUSE: Final = 3
 _DETOURS_TO_CONFIRM: Final = 8
 """The number of consecutive detours that chance cannot explain, even if some requests always take another path."""
 _MAX_SHARE_WITH_BREAKER: Final = 0.25
-"""Most breakers open when half of the requests fail, or after several consecutive failures."""
+"""The share of requests that may get faults if there is a breaker.
+
+Most breakers open when half of the requests fail, or after several consecutive failures.
+"""
 _MAX_PAUSE_MS: Final = 65_000
-"""Breakers stay open for up to a minute. A detour that lasts longer is the service's new normal path."""
+"""The longest pause. Breakers stay open for up to a minute, so a longer detour is the service's new normal path."""
 
 
 class BreakerDetector:
@@ -36,7 +42,7 @@ class BreakerDetector:
 
     @property
     def max_share(self) -> float:
-        """The largest share of requests that may take part. The remaining requests keep a breaker closed."""
+        """The largest share of requests that may become trials. The remaining requests keep a breaker closed."""
         return _MAX_SHARE_WITH_BREAKER if self.is_confirmed else 1.0
 
     def observe(self, trial: Trial) -> bool:

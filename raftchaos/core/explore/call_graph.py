@@ -1,7 +1,10 @@
 """Learns which proxies an endpoint's requests reach, and which faults lead them there.
 
-A *route* to a proxy is a minimal set of faults with which requests reach it. Most proxies have the empty route. A
-*fallback* is reached only when something else fails. The search builds its fault sets along these routes, as in
+A *trial* is one request with a chosen set of faults. A fault *touches* the request if the request reaches the fault's
+proxy. Groups of past trials are bit masks (see `OutcomeHistory`).
+
+A *route* to a proxy is a minimal set of faults with which requests reach that proxy. Most proxies have the empty route.
+A *fallback* is reached only when something else fails. The search builds its fault sets along these routes, as in
 lineage-driven fault injection (Alvaro et al., 2015), and so tries only sets whose faults can all affect one request.
 
 Routes are inferred from noisy traffic. A *diagnostic trial* tries one set alone to see whether it is a route, and
@@ -21,9 +24,9 @@ from raftchaos.model.explore.findings import FaultSet
 
 _MAX_DIAGNOSTICS_PER_ROUTE: Final = 12
 _MAX_UNTOUCHED_DIAGNOSTICS: Final = 100
-"""How often a diagnostic trial is repeated because its faults touched nothing. A cache may answer most requests."""
+"""The most repetitions of a diagnostic trial whose faults touch nothing, as when a cache answers most requests."""
 
-# These are shares of the trials with some set of faults that reach a proxy.
+# Thresholds for the share of a fault set's trials that reach a proxy.
 _NEGLIGIBLE_SHARE: Final = 0.05
 _PLAUSIBLE_SHARE: Final = 0.2
 _RARE_SHARE: Final = 0.25
@@ -46,7 +49,7 @@ class CallGraph:
         self._in_flight: set[FaultSet] = set()
         self._untouched_counts: Counter[FaultSet] = Counter()
         self._fallbacks: set[str] = set()
-        # For each proxy, the faults that touched the last request that reached it by no known route.
+        # For each proxy, the faults of the last request that arrived there by an unknown route.
         self._unexplained: dict[str, FaultSet] = {}
 
     def leads_to(self, faults: FaultSet, fault: int) -> bool:
@@ -59,7 +62,7 @@ class CallGraph:
         return all(self.leads_to(without_fault(faults, fault), fault) for fault in faults)
 
     def _possible_causes(self, proxy: str, faults: Iterable[int]) -> FaultSet:
-        """Return the faults that could lead a request to a proxy: all but its own and those of its fallbacks."""
+        """Return the faults that could lead a request to a proxy, excluding faults at that proxy or its fallbacks."""
         proxy_of = self._space.proxy_of
 
         def depends_on_proxy(other: str) -> bool:
@@ -96,7 +99,7 @@ class CallGraph:
         """Give the empty route to proxies that appear to be behind a cache, and return whether there were any.
 
         Such a proxy is reached occasionally, and the faults that the request happened to have look like a route. If
-        none of them leads there often, the proxy needs no fault.
+        none of those faults often leads to the proxy, requests reach it without any fault.
         """
         changed = False
         for proxy, touched in self._unexplained.items():
@@ -113,7 +116,7 @@ class CallGraph:
         return changed
 
     def rarely_reached(self, history: OutcomeHistory) -> dict[str, float]:
-        """Return the proxies that need no fault but that few requests reach, each with the share that does."""
+        """Return the proxies that have the empty route but are rarely reached, each with its share of the requests."""
         all_trials = history.touched_by(())
         space = self._space
         arrivals = {
@@ -127,8 +130,8 @@ class CallGraph:
     def detect_fallbacks(self, rare_proxies: Collection[str], history: OutcomeHistory) -> bool:
         """Reclassify the rarely reached proxies that are really fallbacks, and return whether there were any.
 
-        A fallback is occasionally reached without any fault, when its primary fails by itself. With the empty route,
-        its sets would remain undecided.
+        A fallback is occasionally reached without any fault, when its primary fails by itself. If it kept the empty
+        route, too few trials would reach it to decide the fault sets that involve it.
         """
         if self._space.exploration.at_once == 1:
             return False
@@ -148,9 +151,9 @@ class CallGraph:
         return changed
 
     def prune_routes(self, history: OutcomeHistory) -> bool:
-        """Drop routes that hardly ever lead to their proxy while another often does, and return whether there were any.
+        """Drop each route that rarely works if its proxy has another that often does. Return whether any was dropped.
 
-        Such a route arises when a primary fails by itself during a trial with an unrelated fault.
+        Such a route is learned when a primary fails by itself during a trial with an unrelated fault.
         """
         changed = False
         for proxy, routes in self.routes.items():
@@ -199,7 +202,10 @@ class CallGraph:
             self.possible_routes.append(best_subset)
 
     def take_diagnostics(self, global_fault: int | None) -> Iterator[FaultSet]:
-        """Yield the sets that need a diagnostic trial under this global fault, and mark each as in flight."""
+        """Yield the sets that need a diagnostic trial now, and mark each as in flight.
+
+        `global_fault` is the fault that currently affects all requests, if any.
+        """
         self.possible_routes = [route for route in self.possible_routes if not self._space.broken.matches(route)]
         for faults in self.possible_routes:
             if faults not in self._in_flight and self._space.global_fault_in(faults) == global_fault:

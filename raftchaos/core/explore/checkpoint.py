@@ -27,7 +27,7 @@ from raftchaos.records.record import unpack
 _UNLOGGED_TESTS: Final = 4
 """The number of tests that the previous leader may have started after its last checkpoint."""
 _ASSUMED_TESTS_IF_UNREADABLE: Final = 100
-"""The number of tests that count as spent if the checkpoint cannot be decoded."""
+"""The number of tests whose error budget counts as spent if the checkpoint cannot be decoded."""
 _MAX_STORED_STREAK: Final = 32
 _COMPRESSION_LEVEL: Final = 1
 
@@ -39,6 +39,7 @@ class ProxyTotals(Struct, array_like=True):
     marked: int = 0
     """The number of requests that carried a trial token."""
     rewritten: int = 0
+    """The number of requests whose trial token was altered on the way."""
     other_protocols: int = 0
     grpc_calls: int = 0
 
@@ -65,14 +66,14 @@ class SearchCheckpoint(Struct, array_like=True):
     proxies: dict[str, ProxyTotals] = {}
     endpoints: list[_EndpointCheckpoint] = []
     injected: dict[int, tuple[int, int]] = {}
-    """For each fault, the totals of `InjectionCounts.changed` and `InjectionCounts.answered`."""
+    """For each fault, how often it changed anything and how many of its requests were answered (`InjectionCounts`)."""
 
 
 def encode_checkpoint(checkpoint: SearchCheckpoint, endpoints: list[EndpointState], max_bytes: int) -> bytes:
     """Encode a checkpoint together with as much of the endpoints' state as fits into `max_bytes`.
 
-    The evidence with the fewest trials is dropped first, then whole endpoints. The tests in progress are always
-    included, even if they exceed the limit.
+    The evidence about the fault sets with the fewest trials is dropped first, then whole endpoints. The tests in
+    progress are always included, even if they exceed the limit.
     """
     trial_cutoff = 0
     while True:

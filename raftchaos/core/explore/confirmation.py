@@ -1,8 +1,11 @@
 """Confirms suspected weak spots with paired sequential tests.
 
+A *weak spot* is a minimal set of faults that breaks a service, and a *trial* is one request with a chosen set of
+faults. A *global fault* affects all requests while it is active.
+
 A paired test (`raftchaos.core.evaluation.paired_test`) compares a set of faults with each subset that lacks one fault.
 Each of these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the trials of one
-test and feeds their outcomes to it. `AlphaBudget` divides the search's error budget among the tests.
+test and feeds their outcomes to the test. `AlphaBudget` divides the search's error budget among the tests.
 
 `WeakSpotConfirmer` starts and ends the tests of all endpoints, and keeps the confirmed weak spots.
 """
@@ -40,7 +43,7 @@ _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
 _MAX_TESTS_PER_ENDPOINT: Final = 5
 _MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
 _FAILURES_PER_BASELINE_RATE: Final = 20
-"""Another endpoint is listed with a weak spot after 1 + (this * its baseline failure rate) failures."""
+"""A weak spot is also attributed to an untested endpoint after 1 + (this * its baseline failure rate) failures."""
 
 
 class AlphaBudget(Struct, array_like=True):
@@ -51,7 +54,9 @@ class AlphaBudget(Struct, array_like=True):
     """
 
     taken: int = 0
+    """The highest test number that has been allocated."""
     returned: list[int] = []
+    """A heap of the numbers that are free again."""
 
     def take(self) -> int:
         """Return the lowest free test number."""
@@ -92,7 +97,7 @@ class PairedTestState(Struct, array_like=True):
     endpoint: str
     number: int
     counts_suspicious: bool
-    """Whether suspicious responses count as failures. Such a test cannot confirm a weak spot."""
+    """Whether responses that only look like errors count as failures. Such a test cannot confirm a weak spot."""
     global_fault: int | None
     statistic: PairedSequentialTest
     arms: list[ArmCounts]
@@ -148,7 +153,7 @@ class PairedTestRunner:
 
     @property
     def is_low_priority(self) -> bool:
-        """Whether the test progresses slowly, or concerns a larger set than the document asks for."""
+        """Whether the test progresses slowly, or its set has more faults than the experiment asks to combine."""
         return self.failure_rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._max_set_size
 
     def issue_trials(self, limit: int) -> list[Trial]:
@@ -222,7 +227,7 @@ class PairedTestRunner:
 class WeakSpotConfirmer:
     """The paired tests in progress, and the weak spots that tests have confirmed.
 
-    A set is in at most one test at a time, and in none while one of its subsets is being tested.
+    A set is in at most one test at a time, and is not tested while one of its subsets is.
     """
 
     def __init__(

@@ -1,8 +1,12 @@
-"""The state of the search at one endpoint, and how each closed trial updates it.
+"""The state of the search for weak spots at one HTTP endpoint, and how each finished trial updates that state.
+
+A *trial* is one request with a chosen set of faults, and is *closed* once its outcome is final. *Coverage trials*
+gather evidence about many fault sets at once, and *control trials* have no faults. A set *touches* a request that
+carries the set and reaches the proxies of all its faults. A set *holds* once its *hold test* proves it harmless, and is
+*open* while it needs more trials. *Participants* are the requests that become trials.
 
 `EndpointState` passes a trial's outcome to the endpoint's baseline, call graph, failure triage and breaker detection,
-and to the evidence of each fault set that the trial included. A set *touches* a request that carries it and reaches the
-proxies of all its faults.
+and to the evidence of each fault set that the trial included.
 """
 
 from __future__ import annotations
@@ -25,9 +29,9 @@ from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose
 from raftchaos.model.explore.findings import FaultSet, UndecidedReason
 
 MAX_SETS: Final = 40_000
-"""The most fault sets of one endpoint. All pairs fit, but triples may be left out."""
+"""The maximum number of fault sets per endpoint. All pairs fit, but triples may be left out."""
 _OUTAGE_MARGIN_MS: Final = 600
-"""Trials issued within this time before or after a burst of failures without faults are not evidence."""
+"""Trials are ignored if they are issued within this time of a burst of failures among requests without faults."""
 _MAX_STRAY_REQUESTS: Final = 3
 """An endpoint with no more requests than this may never be used again, so the search does not wait for it."""
 _REVIEW_INTERVAL_TRIALS: Final = 25
@@ -35,7 +39,7 @@ _KEPT_FAILURES: Final = 64
 
 
 class EndpointState:
-    """Everything that the search knows about one endpoint of the entry."""
+    """Everything that the search knows about one endpoint of the service."""
 
     def __init__(self, name: str, space: SearchSpace, baseline: Baseline, routes: dict[str, list[FaultSet]]) -> None:
         self.name = name
@@ -79,7 +83,7 @@ class EndpointState:
         return self.baseline.controls < INITIAL_CONTROLS and has_traffic
 
     def is_paused(self, now_ms: float) -> bool:
-        """Return whether faults are paused, because requests without any are failing or meeting an open breaker."""
+        """Return whether faults are paused, because requests without faults fail or a circuit breaker is open."""
         return now_ms < max(self._outage_until_ms, self.breaker.paused_until_ms)
 
     def request_rate(self, now_ms: float) -> float:
@@ -87,7 +91,10 @@ class EndpointState:
         return sum(rate.per_second(now_ms) for rate in self.rates.values())
 
     def is_open(self, faults: FaultSet, evidence: SetEvidence) -> bool:
-        """Return whether a set needs more trials. Triples and suspicious sets are only screened, not proven to hold."""
+        """Return whether a set needs more trials.
+
+        Triples, and sets that cause responses that look like errors, get only a few trials and are not proven to hold.
+        """
         if evidence.holds or evidence.reason_to_stop(self.noisy):
             return False
         if len(faults) > 2 or (self.space.suspicious.sets and self.space.suspicious.matches(faults)):
@@ -113,7 +120,7 @@ class EndpointState:
             self.sets_version += 1
 
     def assume_reached(self, proxy: str) -> None:
-        """Assume that all requests reach a proxy at which they cannot be identified."""
+        """Assume that all requests reach a proxy at which individual requests cannot be identified."""
         if self.call_graph.routes.get(proxy) != [()]:
             self.call_graph.routes[proxy] = [()]
             self._sets_outdated = True

@@ -2,8 +2,13 @@
 
 A *weak spot* is a minimal set of faults that breaks a service, and a *trial* is one request with a chosen set of
 faults. `SearchEngine` consumes the nodes' trial reports, answers each with an assignment of new trials, and produces
-the findings that go into the log. A *global fault* affects all requests while it is active. `DESIGN.md` in this package
-explains the method.
+the findings that go into the log.
+
+*Coverage trials* examine many sets at once, *diagnostic trials* and *paired tests* examine a suspected set, and
+*control trials* have no faults. *Participants* are the requests that become trials. A *hold test* proves a set
+harmless. A *global fault* affects all requests while it is active, and is confirmed by a *randomization test*. A
+*survey* (`look_only`) only observes traffic. A *cell* is the result for one fault or pair of faults. `DESIGN.md` in
+this package explains the method.
 """
 
 from __future__ import annotations
@@ -51,7 +56,7 @@ _SURVEY_TIMEOUT_MS: Final = 60_000
 _NO_TRAFFIC_TIMEOUT_MS: Final = 300_000
 
 _TRIAL_NUMBER_BITS: Final = 36
-"""A trial number has the leader's term above these bits."""
+"""The number of low bits of a trial number that count trials. The higher bits hold the leader's term."""
 _UNLOGGED_TRIALS: Final = 2**16
 """The number of trials that an earlier engine in the same term may have issued after its last checkpoint."""
 
@@ -68,7 +73,7 @@ _MIN_SUSPICIOUS_RATE: Final = 0.01
 _EARLY_COVERAGE_RANK: Final = 4
 """While some set has had fewer trials than this, low-priority tests yield to coverage trials."""
 _LOW_PRIORITY_INTERVAL: Final = 4
-"""Meanwhile, they still get trials in one of this many assignments."""
+"""While low-priority tests yield, they still get trials in one out of this many assignments."""
 
 # Each period of a randomization test lasts at least this long, and long enough for this many trials.
 _MIN_TEST_PERIOD_MS: Final = 700
@@ -165,7 +170,7 @@ class SearchEngine:
             self._on_trial_closed(trial)
 
     def _record_proxies(self, report: TrialReport) -> None:
-        """Add a report's traffic and injections to the totals, and notice if its node lacks the global fault."""
+        """Add a report's traffic and injections to the totals, and detect a node that lacks the active global fault."""
         active = self._global_faults.active
         for observation in report.proxies:
             if observation.proxy in self._space.faults_at:
@@ -463,9 +468,11 @@ class SearchEngine:
         if (global_test := self._global_faults.state.test) is not None:
             arms_under_test.append(global_test.arms[0])
         suspected = {arm.faults: (arm.requests, arm.failed) for arm in arms_under_test}
-        passing = {proxy_reach.proxy: proxy_reach.passing for proxy_reach in reach}
+        propagation_by_proxy = {proxy_reach.proxy: proxy_reach.passing for proxy_reach in reach}
         settled = self._ending is ExplorationEndReason.SETTLED
-        cells = list(summary.build_cells(space, endpoints, self._confirmer.weak_spots, suspected, passing, settled))
+        cells = list(
+            summary.build_cells(space, endpoints, self._confirmer.weak_spots, suspected, propagation_by_proxy, settled)
+        )
         cells = [summary.downgrade_if_ineffective(self._checkpoint.injected, cell) for cell in cells]
         if self._exploration.look_only:
             cells = [summary.with_usage_count(space, endpoints, cell) for cell in cells]
@@ -505,8 +512,8 @@ class SearchEngine:
 def _control_interval(endpoint: EndpointState, share: float) -> int:
     """Return the average number of coverage trials for each control trial.
 
-    Controls measure how many responses are suspicious without faults. If most requests take part, they also take over
-    from the non-participants in measuring how many fail.
+    Controls measure how many responses look like errors without any fault. If most requests become trials, too few
+    others remain to measure the normal failure rate, so controls measure that as well.
     """
     if endpoint.baseline.conservative_suspicious_rate > _MIN_SUSPICIOUS_RATE:
         return _CONTROL_INTERVAL_IF_SUSPICIOUS

@@ -1,9 +1,11 @@
 """The evidence that one set of faults is harmless at one endpoint.
 
-A set *touches* a request that carries it and reaches the proxies of all its faults. The set *holds* when its hold test
-(`raftchaos.core.evaluation.paired_test`) is significant and it has also passed in a few *solo* trials, which no other
-fault touched. Solo trials are needed because another fault may mask the set's effect, or be the only way to its
-proxies.
+A *trial* is one request with a chosen set of faults. A set *touches* a request that carries the set and reaches the
+proxies of all its faults.
+
+A set *holds* (is proven harmless) when its hold test (`raftchaos.core.evaluation.paired_test`) is significant and it
+has also passed a few *solo* trials, in which no other fault touched the request. Solo trials are needed because another
+fault may mask the set's effect, or may be the only reason why requests reach the set's proxies.
 """
 
 from __future__ import annotations
@@ -20,9 +22,9 @@ SCREENING_TRIALS: Final = 8
 _SOLO_SUCCESSES: Final = 3
 _SOLO_SUCCESSES_WITH_GLOBAL_FAULT: Final = 12
 _SOLO_TRIALS_BEGIN_AFTER: Final = 4 * SCREENING_TRIALS
-"""The number of touched requests before a set gets solo trials. Until then, full trials find weak spots sooner."""
+"""The number of touched requests before a set gets solo trials. Until then, shared trials find weak spots sooner."""
 _EXPECTED_TOUCHES_TO_RULE_OUT: Final = 5
-"""If a set should have touched this many requests by chance and has touched none, it is assumed that it never will."""
+"""A set counts as unreachable if it has touched no request although this many touches were expected."""
 
 # A set remains undecided when it exceeds one of the following limits.
 _MAX_TOUCHED: Final = 500
@@ -45,9 +47,10 @@ class SetEvidence(Struct, array_like=True, gc=False):
     issued: int = 0
     """The number of evaluated trials that included the set, whether it touched their requests or not."""
     touched: int = 0
+    """The number of those trials in which the request reached all of the set's proxies."""
     failed: int = 0
     suspicious: int = 0
-    """The number of suspicious responses."""
+    """The number of responses that looked like errors without being defined as failures."""
     streak: int = 0
     """The number of consecutive successes."""
     e_value: float = INITIAL_HOLD_E_VALUE
@@ -56,19 +59,22 @@ class SetEvidence(Struct, array_like=True, gc=False):
     solo_successes: int = 0
     """The number of successful requests that this set touched and no other fault did."""
     solo_misses: int = 0
-    """The number of trials with exactly this set that failed, or that it did not touch."""
+    """The number of trials with exactly this set in which the request failed or was not touched."""
     in_flight: int = 0
     """The number of unclosed trials that include the set."""
     solo_in_flight: int = 0
     expected_suspicious: float = 0.0
     """The number of suspicious responses that would be expected without faults."""
     reach_probability: float = 1.0
-    """The probability that a request reaches all of the set's proxies, assuming that they are independent.
+    """The probability that a request reaches all of the set's proxies, assuming that they are reached independently.
 
-    It is below 1 only if few requests reach one of them regardless of their faults, as behind a cache.
+    The value is below 1 only if one of the proxies is rarely reached whatever the faults are, as behind a cache.
     """
     has_global_fault: bool = False
-    """Whether the set includes a global fault. Masking cannot be observed for those, so it needs more solo trials."""
+    """Whether the set includes a fault that affects all requests.
+
+    Masking cannot be observed for such a fault, so the set needs more solo trials.
+    """
 
     def observe(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
         """Update the hold test with a request that the set touched.
@@ -102,14 +108,14 @@ class SetEvidence(Struct, array_like=True, gc=False):
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether the set hardly touches a request without help from another fault. Valid once trials have stopped."""
+        """Whether the set rarely touches a request without help from another fault. Valid once trials have stopped."""
         if not self.touched:
             return self.issued * self.reach_probability >= _EXPECTED_TOUCHES_TO_RULE_OUT
         return self.is_significant and not self.failed and self.suspicious <= 2 * self.expected_suspicious
 
     @property
     def examined(self) -> float:
-        """The number of trials that the set has had, in which a trial that it did not touch counts as a third."""
+        """The weighted number of the set's trials. A trial whose request the set did not touch has the weight 1/3."""
         return self.touched + self.in_flight + (self.issued - self.touched) / 3
 
     @property

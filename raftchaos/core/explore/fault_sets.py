@@ -57,7 +57,7 @@ class FaultSetIndex:
 
 
 class SearchSpace:
-    """The candidate faults, and the sets that are settled for all endpoints."""
+    """The candidate faults, and the sets whose result is known for all endpoints."""
 
     def __init__(self, exploration: Exploration) -> None:
         self.exploration = exploration
@@ -72,13 +72,13 @@ class SearchSpace:
         )
         """The faults that cannot be limited to single requests."""
         self.broken = FaultSetIndex(exploration.known)
-        """The weak spots, whether found by the search or accepted by the document."""
+        """The sets that break the service, whether found by the search or listed as known in the experiment."""
         self.suspicious = FaultSetIndex()
-        """The sets that are confirmed to cause suspicious responses."""
+        """The sets that are confirmed to cause responses that look like errors."""
         fault_count = len(self.proxy_of)
         pair_count = (fault_count**2 - sum(len(faults) ** 2 for faults in self.faults_at.values())) // 2
         self.hold_threshold = (fault_count + (pair_count if exploration.at_once > 1 else 0)) / ALPHA
-        """The e-value that proves that a set holds, with a Bonferroni correction for all single faults and pairs."""
+        """The e-value that proves a set harmless, with a Bonferroni correction for all single faults and pairs."""
 
     def global_fault_in(self, faults: FaultSet) -> int | None:
         """Return the global fault in a set, or None if it has none."""

@@ -1,11 +1,12 @@
 """Schedules global faults, and tests whether one of them breaks the service by itself.
 
 A *global fault* cannot be limited to single requests, so it affects all of them. The scheduler alternates between
-*phases* with one global fault and phases with none, each of random length.
+*phases* with one global fault and phases with none, each of random length. A *trial* is a request whose outcome the
+search tracks.
 
 If requests start to fail under a global fault alone, its phase ends at once and a *randomization test* begins. Each
-block of that test has several short periods, of which one is chosen at random to have the fault. This confirms the weak
-spot while exposing all requests for only a few seconds.
+block of that test has several short periods, of which one is chosen at random to have the fault. This confirms that the
+fault breaks the service while exposing all requests for only a few seconds.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _ALARM_THRESHOLD: Final = 3.0
 _ALARM_RATE_MARGIN: Final = 0.04
 _ALARM_BACKGROUND_FACTOR: Final = 1.5
 _OVERDUE_ASSIGNMENTS_FOR_ALARM: Final = 3
-"""The trials of one or two assignments may simply have been lost."""
+"""The number of assignments (batches of trials) that must be overdue. One or two may simply have been lost."""
 
 _PERIODS_PER_BLOCK: Final = 8
 _MAX_PERIOD_MS: Final = 10_000.0
@@ -49,7 +50,7 @@ _MIN_GROWTH_PER_BLOCK: Final = 1.5
 """A test is abandoned when its e-value falls below half of what this growth per block would give."""
 _MAX_ABANDONED_TESTS: Final = 2
 _NOISY_TEST_WEIGHT: Final = 0.25
-"""The weight of an abandoned test in which requests also failed without the fault, as on a busy machine."""
+"""How much an abandoned test counts toward `_MAX_ABANDONED_TESTS` if requests also failed without the fault."""
 
 
 class RandomizationTest(Struct, array_like=True):

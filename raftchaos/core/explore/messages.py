@@ -2,9 +2,9 @@
 
 A *trial* is one request with a chosen set of faults. The leader sends each node an `Assignment` of trial tokens. The
 *entry*, the proxy in front of the service, attaches each token to one request in a header that the services propagate,
-and the other proxies inject the faults that it names. Nodes send the outcomes back in a `TrialReport`.
+and the other proxies inject the faults that the token names. Nodes send the outcomes back in a `TrialReport`.
 
-A *global fault* cannot be limited to single requests, and is active for all of them while an assignment names it.
+A *global fault* cannot be limited to single requests, so it affects all requests while an assignment names it.
 Assignments expire, so no request gets a fault once the leader is gone.
 """
 
@@ -38,11 +38,12 @@ class EndpointAssignment(Record, frozen=True, array_like=True):
     """The trials for one endpoint of the entry."""
 
     endpoint: Text
-    """The method and path pattern, as the analytics name them, or one of its `endpoint_families`. A family covers all
-    of its members that have no assignment of their own.
+    """The HTTP method and path pattern, or a wildcard pattern from `endpoint_families`.
+
+    A wildcard pattern covers all matching endpoints that have no assignment of their own.
     """
     share: Annotated[float, Meta(ge=0, le=1)]
-    """The share of its requests that should take part. The entry enforces the document's limits regardless."""
+    """The share of the endpoint's requests that should become trials. The experiment's limits apply regardless."""
     tokens: Annotated[tuple[TrialToken, ...], Meta(max_length=limits.MAX_ASSIGNED_TRIALS)]
     """The tokens in the order of use. The choice of a request never depends on the token's faults."""
 
@@ -64,13 +65,15 @@ class ResponseClass(IntEnum):
     """
     LATE = 2
     LOOKS_WRONG = 3
-    """The response is *suspicious*: a redirect, a 4xx status or a body that resembles an error, which the document does
-    not define as a failure. The search compares it with the responses to requests without faults.
+    """The response is *suspicious*: a redirect, a 4xx status or a body that resembles an error.
+
+    The experiment does not define it as a failure, so the search compares it with the responses to requests without
+    faults.
     """
 
 
 class TrialOutcome(Record, frozen=True, array_like=True):
-    """The outcome of a trial, reported once: when its request ends, or as late when it has been open too long."""
+    """The outcome of a trial. It is reported once, when the request ends or when it exceeds the latency limit."""
 
     trial_number: Count
     result: ResponseClass
@@ -83,8 +86,9 @@ class NonParticipantCounts(Record, frozen=True, array_like=True):
     """The finished requests of one endpoint that had no trial token. Requests of probes are not counted."""
 
     endpoint: Text
-    """The endpoint, or `raftchaos.core.stats.traffic_bucket.OTHER` for the sum of all but the busiest, which gets no
-    trials.
+    """The endpoint's name. Only the busiest endpoints are named.
+
+    The rest are summed under `raftchaos.core.stats.traffic_bucket.OTHER`, and get no trials.
     """
     requests: Count
     failed: Count
@@ -108,7 +112,7 @@ class ProxyObservation(Record, frozen=True, array_like=True):
 
 
 class InjectionCounts(Record, frozen=True, array_like=True):
-    """The effect of one candidate fault, which may not apply to its proxy's protocol or its service's responses."""
+    """The effect of one candidate fault. A fault may have none if it does not suit the protocol or the responses."""
 
     fault: FaultIndex
     changed: Count
@@ -126,11 +130,12 @@ class TrialReport(Record, frozen=True, omit_defaults=True):
     endpoints: tuple[NonParticipantCounts, ...] = ()
     proxies: tuple[ProxyObservation, ...] = ()
     injected: tuple[InjectionCounts, ...] = ()
-    """The effects of the candidates. Several entries for the same candidate add up."""
+    """The effects of the candidate faults. Several items for the same fault add up."""
     global_fault: FaultIndex | None = None
     """The global fault that has been active on this node without interruption since the last report."""
     oldest_open_trial: Count | None = None
-    """The lowest trial number in flight at the entry, or None if unknown. An expired trial below it was lost."""
+    """The lowest trial number in flight at the entry, or None if unknown. Expired trials with lower numbers were lost.
+    """
 
 
 def endpoint_families(endpoint: str) -> list[str]:

@@ -1,5 +1,8 @@
 """A bitmap index of an endpoint's latest trials, and the Bayesian odds that a set of faults explains their failures.
 
+A *trial* is one request with a chosen set of faults, and a fault *touches* the request if the request reaches the
+fault's proxy. A *weak spot* is a minimal set of faults that breaks the service.
+
 A group of trials is an integer *mask* with one bit for each trial. The odds only guide which set is tried next; they
 prove nothing.
 """
@@ -26,7 +29,7 @@ _MAX_LOG_LIKELIHOOD_RATIO: Final = 200.0  # This keeps `exp` from overflowing.
 
 
 class OutcomeHistory:
-    """The faults that touched each recent trial, the proxies that it reached, and whether it failed."""
+    """For each recent trial: the faults that touched it, the proxies that it reached, and whether it failed."""
 
     def __init__(self) -> None:
         self._count = 0

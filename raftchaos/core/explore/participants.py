@@ -31,7 +31,7 @@ def _proxy_names(exploration: Exploration) -> set[str]:
 
 
 def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Return the named nodes that run one of the search's proxies. A search without a header needs no entry."""
+    """Return the named nodes that run one of the search's proxies. A sequential search does not use the entry."""
     needed = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
     return tuple(name for name in names if not needed.isdisjoint(nodes[name].proxies))
 
@@ -59,10 +59,10 @@ def absent_proxies(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, 
 
 
 def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
-    """Return whether the leader may assign trials now.
+    """Return whether the leader may now assign trials (requests with chosen faults) to the nodes.
 
-    The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is
-    about to start, and longer for a lost node whose proxies no other node runs.
+    The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is about
+    to start, and longer for a lost node whose proxies no other node runs.
     """
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or task.searched.over:
         return False

@@ -1,4 +1,8 @@
-"""Estimates the request rates of endpoints, and divides the participants (the requests that get trials) among them."""
+"""Estimates the request rates of endpoints, and divides the participants among the endpoints.
+
+*Participants* are the requests that the search for weak spots turns into *trials*, by giving each a set of faults. The
+leader sends trials to the nodes in batches called *assignments*.
+"""
 
 from __future__ import annotations
 
@@ -35,20 +39,18 @@ class DecayingRate:
         return 1000 * count / (_DECAY_TIME_MS * (1 - exp((self._started_ms - now_ms) / _DECAY_TIME_MS)))
 
 
-def allocate_shares(
-    rates: Mapping[str, float], weights: Mapping[str, float], customers_share: float
-) -> dict[str, float]:
-    """Return the share of each endpoint's requests that takes part, by weighted max-min fairness.
+def allocate_shares(rates: Mapping[str, float], weights: Mapping[str, float], overall_share: float) -> dict[str, float]:
+    """Return the share of each endpoint's requests that become participants, by weighted max-min fairness.
 
     Each endpoint gets participants in proportion to its weight, as far as its traffic allows.
 
     Args:
         rates: The requests per second of each endpoint.
         weights: The weight of each endpoint, greater than 0.
-        customers_share: The share of all requests that may take part.
+        overall_share: The share of all requests that may become participants.
     """
-    unallocated = min(_MAX_PARTICIPANTS_PER_SECOND, customers_share * sum(rates.values()))
-    max_share = max(limits.MAX_ENDPOINT_SHARE, customers_share)
+    unallocated = min(_MAX_PARTICIPANTS_PER_SECOND, overall_share * sum(rates.values()))
+    max_share = max(limits.MAX_ENDPOINT_SHARE, overall_share)
     allocation = {}
     names = sorted(rates, key=lambda name: rates[name] / weights[name])
     for index, name in enumerate(names):

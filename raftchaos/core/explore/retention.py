@@ -5,6 +5,9 @@ leader must know are written promptly, and others at a limited byte rate.
 
 When the summary of a finished task is too large, `without_parameters` and `truncate_findings` shrink it, down to the
 totals and the first weak spots.
+
+*Candidates* are the faults that the search may inject. In the findings, `cells` are the results of the fault sets, and
+`turn` is the fault that currently affects all requests.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ def without_parameters(exploration: Exploration) -> Exploration:
 
 
 def truncate_findings(exploration: Exploration, findings: Findings, count: int) -> tuple[Exploration, Findings]:
-    """Keep only the totals, the first `count` weak spots and their candidates, which are renumbered."""
+    """Keep only the totals, the first `count` weak spots and the candidates in them. Candidates are renumbered."""
     spots = findings.weak_spots[:count]
     sets = (faults for spot in spots for faults in (spot.faults, *(arm.faults for arm in spot.arms)))
     # An exploration must have at least one candidate.

@@ -1,9 +1,12 @@
 """Chooses the faults of an endpoint's next coverage trial.
 
-A *trial* is one request with a chosen set of faults, and a *coverage trial* examines many of its subsets at once. A set
-of faults is *open* while it needs more trials. The sampler takes the least examined open set from a priority queue, and
-then greedily adds the faults that cover the most open pairs, as in the construction of a covering array. It stops
-before the trial becomes likely to fail or to be late, so that one successful request is evidence for many sets.
+A *trial* is one request with a chosen set of faults, and a *coverage trial* examines many subsets of those faults at
+once. A set of faults is *open* while it needs more trials, and *screened* once it has had enough to be an unlikely
+*weak spot* (a minimal set that breaks the service). A *global fault* affects all requests while it is active.
+
+The sampler takes the least examined open set from a priority queue, and then greedily adds the faults that cover the
+most open pairs, as in the construction of a covering array. It stops before the trial becomes likely to fail or to be
+late, so that one successful request is evidence for many sets.
 """
 
 from __future__ import annotations
@@ -28,15 +31,15 @@ _MAX_LATENCY_SHARE: Final = 0.8
 _NEGLIGIBLE_LATENCY_SHARE: Final = 0.02
 """A fault that adds at most this share of the latency limit fits into a trial as long as any time remains."""
 _MAX_THROTTLED_SETS: Final = 40
-"""The number of throttled sets after which the sampler stops looking for another one for this assignment."""
+"""The sampler stops searching the queue once it has skipped this many sets for having too many trials in flight."""
 _MAX_UNUSED_SETS: Final = 32
 _LIKELY_WEAK_SPOT_BOOST: Final = 6
 """The factor by which a likely weak spot is sampled more often, until it has been screened."""
 _MEASUREMENT_INTERVAL: Final = 8
-"""One in this many trials measures the latency of a single fault, as long as any lacks samples."""
+"""One in this many trials measures the latency of a single fault, as long as some fault lacks measurements."""
 _MIN_FAILURES_TO_ISOLATE: Final = 3
 _FAILURE_RATE_MARGIN: Final = 0.1
-"""A set no longer shares trials if its failure rate exceeds twice that of the baseline by this much."""
+"""A set is no longer combined with other faults if its failure rate exceeds twice the baseline's by this much."""
 _TIE_BREAKER_BITS: Final = 20
 _RANK_TOLERANCE: Final = 0.1
 """The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""

@@ -1,8 +1,9 @@
-"""Schedules the search for weak spots across the endpoints of the entry, the proxy in front of the service.
+"""Schedules the search for weak spots across the endpoints of a service.
 
-The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get trials)
-among them by weight, and decides which endpoints have enough traffic for the search to wait for them. An *endpoint* is
-a method and a path pattern, and a *family* is a group of similar endpoints that are searched as one.
+The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get faults)
+among them by weight, and decides which endpoints have enough traffic to be worth waiting for. An *endpoint* is a method
+and a path pattern, and a *family* is a group of similar endpoints that are searched as one. A set of faults *holds*
+once a *hold test* has proven it harmless. A *global fault* affects all requests while it is active.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from raftchaos.core.explore.sampler import FaultSampler
 _MAX_KNOWN_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
 _MIN_FAMILY_SIZE: Final = 12
 _MAX_FAMILY_RATE_RATIO: Final = 5
-"""An endpoint this many times busier than the median is kept out of a family, like an index page among products."""
+"""An endpoint this many times busier than the median stays out of a family, such as an index among product pages."""
 _RARE_PARTICIPANTS_PER_SECOND: Final = 0.5
-"""Below this rate, the search does not wait for an endpoint's sets to be proven to hold, if others are much busier."""
+"""The search does not wait for the hold tests of an endpoint below this rate, if other endpoints are much busier."""
 
 # These weights divide the participants. Finding weak spots has priority over proving that sets hold.
 _IDLE_WEIGHT: Final = 0.02  # An endpoint without work may still reach a new proxy, or recover.
@@ -54,10 +55,11 @@ class EndpointScheduler:
         """The share of requests that take part, for each endpoint that gets trials."""
 
     def find_or_add(self, now_ms: float, name: str) -> EndpointState | None:
-        """Return the state of an endpoint or of its family, and create it if there is none.
+        """Return the state of an endpoint or of its family, and create the state if there is none.
 
         When the table is full, endpoints without fault sets that differ in only one word are merged into a family.
-        Failing that, the new endpoint replaces the least busy one without fault sets. If all have sets, return None.
+        Failing that, the new endpoint replaces the least busy one without fault sets. If every known endpoint has fault
+        sets, the result is None.
         """
         if name in self.endpoints:
             return self.endpoints[name]
@@ -137,7 +139,7 @@ class EndpointScheduler:
         )
 
     def has_pending_work(self, global_fault: int | None, *, include_hold_tests: bool = True) -> bool:
-        """Return whether an endpoint with enough traffic to wait for has work under this global fault.
+        """Return whether any endpoint has work under this global fault, ignoring endpoints with too little traffic.
 
         Without `include_hold_tests`, only the work of finding weak spots counts.
         """

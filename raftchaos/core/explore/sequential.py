@@ -1,8 +1,11 @@
-"""The sequential search for weak spots, for services that propagate no header.
+"""The sequential search for weak spots, for services that do not propagate a request header.
 
 Without a header, faults cannot be limited to single requests. Each set of faults is therefore a step that affects all
-requests, and the evaluation of the steady state decides whether the service survived it. The search's state is derived
-from the task's runs, so any leader can continue it.
+requests, and the task's probes decide whether the service survived that step. The search's state is derived from the
+task's runs, so any leader can continue the search.
+
+A set is `HELD` if the service survived it, `BROKEN` if not, `NEVER_TOGETHER` if no traffic met all of its faults, and
+`OPEN` until its step has been evaluated.
 """
 
 from __future__ import annotations
@@ -52,7 +55,7 @@ def set_states(progress: Progress) -> Iterator[tuple[int, FaultSet, FaultSetStat
     for index, step in enumerate(progress.task.orchestration.steps):
         faults = step.fault_set
         subset_states = [state_by_set.get(subset) for subset in combinations(faults, len(faults) - 1)]
-        # None of the faults can lead a request to another one.
+        # If no subset was reached in full, none of them can divert a request to the remaining fault.
         if all(state is FaultSetState.NEVER_TOGETHER for state in subset_states):
             state_by_set[faults] = FaultSetState.NEVER_TOGETHER
         elif all(state in (*_HARMLESS, FaultSetState.OPEN) for state in subset_states):
@@ -63,19 +66,19 @@ def set_states(progress: Progress) -> Iterator[tuple[int, FaultSet, FaultSetStat
 
 
 def _state_of_step(progress: Progress, index: int, runs: list[Run]) -> FaultSetState:
-    """Return the state of a step's set. If one of its faults touched nothing, the set neither holds nor is broken."""
+    """Return the state of a step's set. A set is neither held nor broken if one of its faults had no effect."""
     runs = [run for run in runs if run.survival is not Survival.UNCLEAR and run.reason != run_reasons.CONDITION_FALSE]
     if not progress.is_over(index) or any(run.survival is None for run in runs):
         return FaultSetState.OPEN
     faults = progress.task.orchestration.steps[index].faults
 
-    def all_touched(counted: list[Run]) -> bool:
-        return all(effect_count(counted, position) > 0 for position in range(len(faults)))
+    def all_had_effect(counted_runs: list[Run]) -> bool:
+        return all(effect_count(counted_runs, fault_index) > 0 for fault_index in range(len(faults)))
 
     if any(run.survival is Survival.BROKE for run in runs):
-        # A lost node does not report what its faults touched.
+        # A lost node does not report the effects of its faults.
         effects_unknown = any(run.active_ms and not run.effects for run in runs)
-        return FaultSetState.BROKEN if effects_unknown or all_touched(runs) else FaultSetState.UNDECIDED
+        return FaultSetState.BROKEN if effects_unknown or all_had_effect(runs) else FaultSetState.UNDECIDED
     fell_short = any(
         shortfall(fault.type, effect) for run in runs for fault, effect in zip(faults, run.effects, strict=False)
     )
@@ -83,7 +86,7 @@ def _state_of_step(progress: Progress, index: int, runs: list[Run]) -> FaultSetS
         run.status is not RunStatus.SUCCEEDED or run.reason == run_reasons.EXPLORATION_ENDED for run in runs
     ):
         return FaultSetState.UNDECIDED
-    if all_touched([run for run in runs if not _was_lost(run)]):
+    if all_had_effect([run for run in runs if not _was_lost(run)]):
         return FaultSetState.HELD
     completed_everywhere = all(state in _COMPLETED for state in progress.states(index).values())
     return FaultSetState.NEVER_TOGETHER if completed_everywhere else FaultSetState.UNDECIDED
@@ -99,20 +102,20 @@ def _was_lost(run: Run) -> bool:
 def record_evaluated_set(task: Task, runs: Sequence[Run], command: JudgeStep) -> tuple[Task, JudgeStep]:
     """Return the task with the counts of an evaluated set, and the evaluation to apply.
 
-    A set is run a second time if one of its runs was lost, or if the service broke and a confounder may be the cause.
-    The first evaluation is then replaced by an unclear one.
+    A set is run a second time if one of its runs was lost, or if the service broke and something other than the faults
+    may be the cause. The first evaluation is then replaced by an unclear one.
     """
     counts = dict(task.searched.counts)
     confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.rest)
     is_first_attempt = command.step not in counts and not task.searched.over
-    repeat = is_first_attempt and confounded and command.survival is not Survival.BROKE
+    should_repeat = is_first_attempt and confounded and command.survival is not Survival.BROKE
     counts[command.step] = max(
         command.under, key=lambda probe_counts: (probe_counts.bad, probe_counts.asked), default=CountsUnderFaults()
     )
-    searched = replace(task.searched, counts=tuple(counts.items()), again=command.step if repeat else None)
-    if repeat:
+    search_state = replace(task.searched, counts=tuple(counts.items()), again=command.step if should_repeat else None)
+    if should_repeat:
         command = replace(command, survival=Survival.UNCLEAR, doubt=None)
-    return replace(task, searched=searched), command
+    return replace(task, searched=search_state), command
 
 
 def findings_of(progress: Progress) -> Findings:

@@ -1,8 +1,12 @@
-"""Summarizes the state of a search for its users.
+"""Summarizes the state of a search for weak spots for its users.
 
-The summary of a search for weak spots has three parts. A *cell* is the result of one fault or one pair of faults. The
-*reach* says, for each proxy, whether the header with the trial token arrives there. A *strain* (`LoadAmplification`) is
-a fault that multiplies retries or concurrent requests.
+The search marks single requests (*trials*) with a token in a header, which names the faults to inject. *Control trials*
+get no faults, and *non-participants* get no token. A set of faults *holds* if it is proven harmless, and is *open*
+while it needs more trials.
+
+The summary has three parts. A *cell* is the result of one fault or one pair of faults. The *reach* says, for each
+proxy, whether the header with the trial token arrives there. A *strain* (`LoadAmplification`) is a fault that
+multiplies retries or concurrent requests.
 """
 
 from __future__ import annotations
@@ -71,14 +75,14 @@ def header_reach(
     for proxy in space.faults_at:
         totals = totals_by_proxy.get(proxy, ProxyTotals())
         if not totals.requests:
-            passing = HeaderPropagation.NOT_HTTP if totals.other_protocols else HeaderPropagation.UNUSED
+            propagation = HeaderPropagation.NOT_HTTP if totals.other_protocols else HeaderPropagation.UNUSED
         elif not totals.marked:
-            passing = HeaderPropagation.REWRITTEN if totals.rewritten else HeaderPropagation.DROPPED
+            propagation = HeaderPropagation.REWRITTEN if totals.rewritten else HeaderPropagation.DROPPED
         else:
-            passing = (
+            propagation = (
                 HeaderPropagation.SOMETIMES if _loses_header(proxy, totals, endpoints) else HeaderPropagation.ARRIVES
             )
-        entries.append(ProxyReach(proxy, passing, totals.requests, totals.marked, totals.grpc_calls))
+        entries.append(ProxyReach(proxy, propagation, totals.requests, totals.marked, totals.grpc_calls))
     return tuple(entries)
 
 
@@ -87,7 +91,8 @@ def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointS
     if not totals.rewritten and any(
         endpoint.breaker.is_confirmed and proxy not in endpoint.baseline.initial_reach for endpoint in endpoints
     ):
-        # An open breaker has sent non-participants to this fallback, while the trials of that time were discarded.
+        # An open circuit breaker sent non-participants to this fallback proxy. The trials of that period were
+        # discarded, so the baseline cannot account for those requests.
         return False
     expected = variance = 0.0
     for baseline in (endpoint.baseline for endpoint in endpoints):
@@ -106,7 +111,7 @@ def build_cells(
     endpoints: Sequence[EndpointState],
     spots: Sequence[WeakSpot],
     suspected: Mapping[FaultSet, tuple[int, int]],
-    passing: Mapping[str, HeaderPropagation],
+    propagation_by_proxy: Mapping[str, HeaderPropagation],
     ended: bool,
 ) -> Iterator[FaultSetResult]:
     """Yield the cell of each fault and pair that needs a result.
@@ -116,8 +121,8 @@ def build_cells(
         endpoints: All known endpoints.
         spots: The confirmed weak spots.
         suspected: The sets under test, each with its numbers of requests and failures.
-        passing: How the header propagates to each proxy, or nothing if that is not known yet.
-        ended: Whether the search has settled, so that no set is open any longer.
+        propagation_by_proxy: How the header propagates to each proxy. Empty if that is not known yet.
+        ended: Whether the search is complete, so that no set is open any longer.
     """
     max_size = min(2, space.exploration.at_once)
     evidence_by_set: dict[FaultSet, list[tuple[EndpointState, SetEvidence]]] = {}
@@ -139,8 +144,8 @@ def build_cells(
             yield FaultSetResult(faults, FaultSetState.SUSPECTED, *suspected[faults])
         elif faults in evidence_by_set:
             yield _merge_endpoints(faults, evidence_by_set[faults], ended)
-        elif passing:
-            yield _unexamined_cell(space, faults, passing)
+        elif propagation_by_proxy:
+            yield _unexamined_cell(space, faults, propagation_by_proxy)
 
 
 def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[FaultSet, SetEvidence]]:
@@ -157,7 +162,7 @@ def _total_counts(results: Sequence[tuple[EndpointState, SetEvidence]]) -> tuple
 
 
 def downgrade_if_ineffective(injected: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
-    """Turn a held cell into an undecided one if one of its faults changed at most half of its requests."""
+    """Turn a held cell into an undecided one if some fault had an effect on at most half of its requests."""
     counts = (injected.get(fault, (0, 0)) for fault in cell.faults)
     if cell.state is FaultSetState.HELD and any(2 * changed <= answered for changed, answered in counts):
         return FaultSetResult(
@@ -167,7 +172,7 @@ def downgrade_if_ineffective(injected: Mapping[int, tuple[int, int]], cell: Faul
 
 
 def _merge_endpoints(faults: FaultSet, results: list[tuple[EndpointState, SetEvidence]], ended: bool) -> FaultSetResult:
-    """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no other."""
+    """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no healthy one."""
     relevant = [
         (endpoint, evidence) for endpoint, evidence in results if evidence.holds or not endpoint.baseline.is_unhealthy
     ]
@@ -197,23 +202,26 @@ def _merge_endpoints(faults: FaultSet, results: list[tuple[EndpointState, SetEvi
     )
 
 
-def _unexamined_cell(space: SearchSpace, faults: FaultSet, passing: Mapping[str, HeaderPropagation]) -> FaultSetResult:
+def _unexamined_cell(
+    space: SearchSpace, faults: FaultSet, propagation_by_proxy: Mapping[str, HeaderPropagation]
+) -> FaultSetResult:
     """Return the cell of a set that no endpoint examines.
 
     The set is undecided if requests might use its proxies unnoticed: tokens do not arrive there, or all its faults are
     global.
     """
     tokens_invisible = any(
-        fault not in space.global_faults and passing[space.proxy_of[fault]] in _TOKENS_INVISIBLE for fault in faults
+        fault not in space.global_faults and propagation_by_proxy[space.proxy_of[fault]] in _TOKENS_INVISIBLE
+        for fault in faults
     )
-    unused = any(passing[space.proxy_of[fault]] is HeaderPropagation.UNUSED for fault in faults)
+    unused = any(propagation_by_proxy[space.proxy_of[fault]] is HeaderPropagation.UNUSED for fault in faults)
     if not unused and (tokens_invisible or space.global_faults.issuperset(faults)):
         return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
     return FaultSetResult(faults, FaultSetState.NEVER_TOGETHER, 0, 0)
 
 
 def with_usage_count(space: SearchSpace, endpoints: Sequence[EndpointState], cell: FaultSetResult) -> FaultSetResult:
-    """Return the cell for a search that injects nothing, which counts the requests that reached all its proxies."""
+    """Return the cell for a search that only observes traffic, with the number of requests that reached its proxies."""
     if cell.state is not FaultSetState.OPEN:
         return cell
     proxies = [space.proxy_of[fault] for fault in cell.faults if fault not in space.global_faults]

@@ -1,8 +1,9 @@
-"""Narrows failed trials down to the sets of faults that deserve a paired test.
+"""Narrows failed trials down to the sets of faults that deserve a statistical test (a *paired test*).
 
+A *trial* is one request with a chosen set of faults, and `touched` holds the faults whose proxies the request reached.
 A failed trial usually had several faults. Triage ranks their subsets by posterior odds, and gives the likeliest cause a
-*diagnostic trial*, in which it is tried alone. A set that fails alone and has high odds is nominated for a paired test.
-Triage proves nothing by itself.
+*diagnostic trial*, in which that subset is tried alone. A set that fails alone and has high odds is nominated for a
+paired test. Triage proves nothing by itself.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ class FailureTriage:
         self._failures: dict[FaultSet, _PendingFailure] = {}
         self._in_flight: set[FaultSet] = set()
         self._nominated: set[FaultSet] = set()  # These wait for their paired tests.
-        self._unevaluated: set[FaultSet] = set()  # The diagnostics of these have finished since `nominate` last ran.
+        # The sets whose diagnostic trials have finished since `nominate` last ran.
+        self._unevaluated: set[FaultSet] = set()
         self.abandoned_tests: dict[FaultSet, int] = {}
         """The number of paired tests of each set that ended without a finding."""
         self.max_trial_size = _INITIAL_TRIAL_SIZE
@@ -126,7 +128,7 @@ class FailureTriage:
         return failure.diagnostic_count >= _MAX_DIAGNOSTICS_PER_FAILURE or self._is_purely_global(cause)
 
     def _is_purely_global(self, faults: FaultSet) -> bool:
-        """Return whether a set has only global faults, which need a randomization test instead of a paired test."""
+        """Return whether all faults of a set affect every request. A paired test cannot compare such faults."""
         return self._space.global_faults.issuperset(faults)
 
     def _likeliest_cause(
@@ -158,7 +160,7 @@ class FailureTriage:
                 yield cause
 
     def on_diagnostic_closed(self, trial: Trial) -> None:
-        """Count a closed diagnostic trial toward each failure that its set is suspected of."""
+        """Count a finished diagnostic trial toward each failure whose likeliest cause is the trial's set."""
         self._in_flight.discard(trial.faults)
         if trial.outcome is None:
             return

@@ -22,19 +22,22 @@ _TOKEN_EXPIRY_MS: Final = 1000 * limits.TRIAL_LIFETIME + 1_500
 _REORDER_MARGIN_MS: Final = 50
 """A report that arrives within this time after another one may have been written before it."""
 _CAUTIOUS_REORDER_MARGIN_MS: Final = 500
-"""The same margin for a busy machine. It protects a failure from being blamed on only the faults reported so far."""
+"""The reorder margin for a trial that failed, or that no proxy has reported yet.
+
+It allows for a busy machine, so that a failure is not blamed on only the faults reported so far.
+"""
 
 
 class TrialPurpose(Enum):
     """The reason for which a trial was issued."""
 
     COVERAGE = auto()
-    """The trial examines open sets, or is a control. Only these trials count toward hold tests."""
+    """The trial gathers evidence about many sets, or has no faults. Only these trials can prove a set harmless."""
     DIAGNOSTIC = auto()
-    """The trial shows what exactly one set does."""
+    """The trial isolates one set of faults to observe its effect."""
     PAIRED_TEST = auto()
     MONITORING = auto()
-    """The trial has no faults of its own, and shows the effect of a global fault."""
+    """The trial has no faults of its own, and shows the effect of a *global fault*, which affects all requests."""
 
 
 @dataclass(slots=True, eq=False)
@@ -55,14 +58,15 @@ class Trial:
     closed: bool = False
     """Whether the trial is final. A closed trial that has no outcome and is not `unused` was lost."""
     discarded: bool = False
-    """Whether the request met an open circuit breaker, or it is uncertain which global fault it met."""
+    """Whether the request met an open circuit breaker, or it is uncertain which global fault was active."""
     during_outage: bool = False
     """Whether the endpoint was failing without faults when the trial was issued."""
     touched: FaultSet = ()
     """The faults whose proxies the request reached, and the global fault. This is set when the trial is closed."""
     counts_as_failure: bool = False
     baseline_rate: float = 0.0
-    """For a suspicious response, the share of control trials that get one too."""
+    """For a response that only looks like an error, the share of trials without faults that also get such a response.
+    """
 
 
 class TrialTracker:
@@ -129,7 +133,7 @@ class TrialTracker:
         return joined
 
     def _find_lost(self, now_ms: float, node: str, oldest_open_trial: int) -> list[int]:
-        """Return the expired trials that this node no longer has, and those of any node whose report is overdue."""
+        """Return the expired trials that `node` no longer has in flight, and all trials whose outcome is overdue."""
         lost = []
         for number, trial in self.in_flight.items():
             age_ms = now_ms - trial.issued_ms

@@ -1,8 +1,12 @@
-"""Derive the verdict of an exploration, which is a search for weak spots.
+"""Derive the verdict of an exploration, which is a search for weak spots (minimal sets of faults that break a service).
 
 The verdict is *failed* if a weak spot was confirmed, however the task ended, or if the steady state broke for requests
 that had been assigned no fault. It is *passed* only if every fault and every pair of faults has a result. Otherwise it
 is *inconclusive*, and the explanation lists the *gaps*: what the search did not cover, and why.
+
+The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults. A *cell*
+is the result for one fault or pair, and a set *held* if it proved harmless. A *global fault* affects all requests;
+`last_turn` is the most recent one.
 """
 
 from __future__ import annotations
@@ -75,9 +79,9 @@ _MAX_NAMES: Final = 3
 _GLOBAL_FAULT_AFTEREFFECT_MS: Final = 30_000
 """The time after its end in which a global fault may still explain a breach of the steady state."""
 _MAX_UNSEARCHED_SHARE: Final = 0.2
-"""The share of requests to unsearched endpoints at which the results say too little about the service."""
+"""If at least this share of the requests went to unsearched endpoints, the verdict is inconclusive."""
 _UNINFORMATIVE_RUN_REASONS: Final = ("", run_reasons.STAGE_BROKE_SERVICE, run_reasons.CONDITION_FALSE)
-"""The reasons of runs that do not explain why a set is undecided."""
+"""The values of `Run.reason` that do not explain why a set is undecided."""
 _HEADER_PROBLEMS: Final = (
     HeaderPropagation.DROPPED,
     HeaderPropagation.REWRITTEN,
@@ -125,7 +129,7 @@ def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
 
 
 def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
-    """Explain that the steady state broke during a search. That always has the category `steadyState`."""
+    """Explain that the steady state broke during a search. The result always has the category `steadyState`."""
     inner_category = None if breach.category is ReasonCategory.STEADY_STATE else breach.category
     if exploration.is_sequential:
         if inner_category is None:
@@ -161,7 +165,7 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
 
 
 def _nestable_reasons(explanation: Explanation) -> tuple[ExperimentReason, ...]:
-    """Return the reasons of an early end in the type that a search reason can hold. None of them is a search reason."""
+    """Return the reasons for an early end, narrowed to the type that can be nested in a search's own reason."""
     return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
 
 
@@ -300,7 +304,7 @@ def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRec
     """Yield a gap for each way in which the trial header failed to reach some proxies."""
     problem_by_proxy = _header_problems(exploration, search_state)
     for problem in _HEADER_PROBLEMS:
-        if proxies := [proxy for proxy, passing in problem_by_proxy.items() if passing is problem]:
+        if proxies := [proxy for proxy, propagation in problem_by_proxy.items() if propagation is problem]:
             yield ProxiesNotReached(
                 NameSample.of(proxies, _MAX_NAMES),
                 problem,
@@ -312,19 +316,21 @@ def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRec
 
 def _header_problems(exploration: Exploration, search_state: ExplorationRecord) -> dict[str, HeaderPropagation]:
     """Return the known problem of each proxy at which requests cannot reliably get their assigned faults."""
-    passing_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
-    if not passing_by_proxy:
+    propagation_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
+    if not propagation_by_proxy:
         return {}
     problems = {}
     for index, candidate in enumerate(exploration.candidates):
-        passing = passing_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
+        propagation = propagation_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
         # A global fault needs only traffic, not the header.
         is_reachable = (
-            passing is not HeaderPropagation.UNUSED if candidate.everybody else passing is HeaderPropagation.ARRIVES
+            propagation is not HeaderPropagation.UNUSED
+            if candidate.everybody
+            else propagation is HeaderPropagation.ARRIVES
         )
-        is_unobserved = passing is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent
+        is_unobserved = propagation is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent
         if not (is_reachable or is_unobserved or (index,) in exploration.known):
-            problems[candidate.proxy] = passing
+            problems[candidate.proxy] = propagation
     return problems
 
 
@@ -340,7 +346,7 @@ def _undecided_set_gaps(
         proxies = _proxies_of(exploration, cell.faults)
         if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached):
             return False
-        # Proxies only appear never to be used together if one of them was absent from the search.
+        # If a proxy was absent from the search, the result "never used together" proves nothing.
         return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
 
     undecided = [cell for cell in cells if is_undecided(cell)]
@@ -368,11 +374,11 @@ def _main_obstacle(
         (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided)), UndecidedReason.RARE
     )
     example = next((cell for cell in undecided if cell.doubt is cause), undecided[0])
-    cut_short = (
+    ended_prematurely = (
         cause in (UndecidedReason.RARE, UndecidedReason.FAILS_SOMETIMES)
         and search_state.findings.ending in _PREMATURE_ENDINGS
     )
-    return example, _exhausted_limit(search_state.findings) if cut_short else SetInDoubt(cause)
+    return example, _exhausted_limit(search_state.findings) if ended_prematurely else SetInDoubt(cause)
 
 
 def _proxies_of(exploration: Exploration, faults: FaultSet) -> set[str]:

@@ -36,6 +36,7 @@ class JoinToken(Record, frozen=True):
     spent_by: str
     """The name of the last peer that used the token, or empty if it is unused."""
     spent_directory: str
+    """The ID of the data directory of the last peer that used the token."""
     created_by: str
 
 
@@ -52,7 +53,8 @@ class NodeIdentity(Record, frozen=True):
 
     name: str
     trusts: tuple[str, ...]
-    """The sorted fingerprints of the CAs that the node trusts. A voter lists only CAs whose keys it has."""
+    """The sorted fingerprints of the CAs that the node trusts. A voter lists a CA only if it has the CA's private key.
+    """
     issuer: str
     """The fingerprint of the CA that issued the node's certificate."""
     key: str = ""
@@ -64,13 +66,14 @@ class Access(Record, frozen=True):
 
     tokens: dict[str, ApiToken] = field(default_factory=dict)
     joins: dict[str, JoinToken] = field(default_factory=dict)
+    """The join tokens by ID."""
     authorities: dict[str, TrustedAuthority] = field(default_factory=dict)
     """The trusted CAs by fingerprint, oldest first."""
     signer: str = ""
     """The fingerprint of the CA that signs new certificates."""
     identities: dict[str, NodeIdentity] = field(default_factory=dict)
     revoked: dict[str, int] = field(default_factory=dict)
-    """The log index at which each removed node was removed, by the ID of its data directory.
+    """The data directory IDs of removed nodes, each with the log index of the removal.
 
     Certificates for these directories are rejected regardless of their validity period.
     """

@@ -37,7 +37,7 @@ class Caller(Record, frozen=True):
 
     @property
     def token(self) -> str:
-        """The ID of the API token that the caller used or that lists its certificate, or an empty string."""
+        """The ID of the API token that the caller used or under which its certificate is registered, or empty."""
         method, _, token_id = self.way.partition(":")
         return token_id if method in (TOKEN, CERTIFICATE) else ""
 
@@ -54,8 +54,8 @@ class Caller(Record, frozen=True):
 def parse_forwarded_caller(fields: Any) -> Caller | None:
     """Parse the caller in a message from another peer.
 
-    Returns None if the caller is missing, or is invalid in this release. A command with such a caller would stop every
-    peer.
+    Returns None if the caller is missing, or is invalid in this release. Logging a command with an invalid caller would
+    make every peer exit.
     """
     try:
         caller = from_plain(fields, Caller)

@@ -1,8 +1,11 @@
 """The commands of the replicated log, which are the only way to change the replicated state.
 
 A command is plain data. Its proposer evaluates everything that could differ between peers (clocks, templates, cron
-expressions, schemas), and `apply` only compares and copies. On the wire and in the Raft log, a command is the msgpack
-array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
+expressions, schemas), so applying the command only compares and copies. On the wire and in the Raft log, a command is
+the msgpack array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. An *incarnation* is one start of a
+peer, and `directory` is the ID of a peer's data directory.
 
 The meaning and the fields of a kind never change once it is released. A change needs a new kind, whose `since` names
 its first release. `Halt`, and the commands that a peer sends before its release is known (`RegisterNode` and
@@ -101,7 +104,7 @@ class UpdateProxies(Command, frozen=True):
 
 
 class NodeFailed(LeaderCommand, frozen=True):
-    """Mark a node as failed: its lease and its time to revert have passed without a renewal."""
+    """Mark a node as failed, because its lease expired and the time allowed for reverting its faults has passed."""
 
     name: str
     incarnation: Count
@@ -123,7 +126,7 @@ class NodeDegraded(LeaderCommand, frozen=True):
 
 
 class DrainNode(Command, frozen=True):
-    """Stop giving a node new runs, or start again if `drained` is false."""
+    """Drain a node so that it gets no new runs, or undo that if `drained` is false."""
 
     name: str
     drained: bool
@@ -192,7 +195,7 @@ class ReplacePods(LeaderCommand, frozen=True):
     id: str
     pods: list[tuple[Pod, ...]]
     ended_ms: Count
-    """The time at which the task's last run had ended when the pods were looked up.
+    """The end time of the task's latest run, as of the lookup of the pods.
 
     The pods of a run that ended later may have been replaced as well.
     """
@@ -206,7 +209,7 @@ class SkipRun(LeaderCommand, frozen=True):
 
 
 class WindDownTask(LeaderCommand, frozen=True):
-    """Begin to end a task. `final` is the status that it gets once all faults are reverted."""
+    """Begin to end a task. `final` is the status that the task gets once all faults are reverted."""
 
     id: str
     final: str
@@ -214,7 +217,7 @@ class WindDownTask(LeaderCommand, frozen=True):
 
 
 class JudgeStep(LeaderCommand, frozen=True):
-    """Record how the service fared under a step. If a stage of a bisection broke it, that stage ends."""
+    """Record how the service fared under a step. If the step is a bisection stage that broke the service, it ends."""
 
     id: str
     iteration: Count
@@ -229,7 +232,7 @@ class JudgeStep(LeaderCommand, frozen=True):
     rest: bool = False
     """Whether the service has to recover before the next fault."""
     broke_in: BreachLocation | None = None
-    """The place of the breach, which is set only if the breach ends the task."""
+    """The step and the time at which the service broke. It is set only if the breach ends the task."""
 
 
 class RecordFindings(LeaderCommand, frozen=True):
@@ -277,6 +280,7 @@ class FinishTask(LeaderCommand, frozen=True):
 
     id: str
     judged: Evaluation = Evaluation()
+    """The leader's final evaluation of the service."""
 
 
 class StartRun(Command, frozen=True):
@@ -329,10 +333,10 @@ class DropSchedule(Command, frozen=True):
 
 
 class FireSchedule(LeaderCommand, frozen=True):
-    """Start the task of a schedule that was due at `at_ms`, and make it due again at `next_ms`.
+    """Start the task of a schedule that was due at `at_ms`, and make the schedule due again at `next_ms`.
 
     If `reason` is set, it is recorded and no task starts. If neither `reason` nor `orchestration` is set, the command
-    only corrects a due time that was computed by a clock that was ahead. A second command with the same `at_ms` is
+    only corrects a due time that was computed while the clock was ahead. A second command with the same `at_ms` is
     refused.
     """
 
@@ -381,12 +385,13 @@ class CreateToken(Command, frozen=True):
 
 
 class CreateJoinToken(Command, frozen=True):
-    """Issue a join token that is valid for `seconds`, for one peer if `single`. `key` is its public key."""
+    """Issue a join token that is valid for `seconds`. `key` is the token's public key."""
 
     id: str
     key: bytes
     seconds: Finite
     single: bool
+    """Whether only one peer may use the token."""
 
 
 class RevokeToken(Command, frozen=True):
@@ -396,7 +401,7 @@ class RevokeToken(Command, frozen=True):
 
 
 class SpendJoinToken(Command, frozen=True):
-    """Use a join token that a peer has proved to hold. The result says whether it is valid for that peer."""
+    """Use a join token that a peer has presented. The result says whether the token is valid for that peer."""
 
     id: str
     name: str
@@ -424,7 +429,10 @@ class DropAuthority(Command, frozen=True):
 
 
 class ReportIdentity(Command, frozen=True):
-    """Report the CAs that a node trusts and the issuer of its certificate. A voter lists only CAs whose keys it has."""
+    """Report the CAs that a node trusts, and the issuer of its certificate.
+
+    A voter lists a CA only if it has the CA's private key.
+    """
 
     name: str
     incarnation: Count
@@ -492,9 +500,7 @@ def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
         raise UsageError(f"the {len(data)} bytes are not a valid command ({error})") from None
     command_type = KINDS.get(envelope.kind)
     if envelope.version != VERSION or command_type is None:
-        description = (
-            f"the command {envelope.kind!r} of version {envelope.version}, this release knows version {VERSION}"
-        )
+        description = f"{envelope.kind!r} of version {envelope.version} (this release knows version {VERSION})"
         raise _unknown_command_error(description, EARLIER_BUILD_HINT if envelope.version < VERSION else UPGRADE_HINT)
     try:
         command = record.unpack(envelope.fields, command_type)
@@ -504,11 +510,11 @@ def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
         if unknown_fields:
             names = ", ".join(sorted(unknown_fields))
             raise _unknown_command_error(
-                f"the command {envelope.kind!r} with fields that this release does not know: {names}"
+                f"{envelope.kind!r} with fields that this release does not know: {names}"
             ) from None
-        raise UsageError(f"found wrong fields for the command {envelope.kind!r}: {error}") from None
+        raise UsageError(f"the command {envelope.kind!r} has invalid fields: {error}") from None
     if caller is not None and caller.role not in ASSIGNABLE_ROLES:
-        raise _unknown_command_error(f"the command {envelope.kind!r} of a caller with the role {caller.role!r}")
+        raise _unknown_command_error(f"{envelope.kind!r} from a caller with the role {caller.role!r}")
     return command, caller
 
 
@@ -520,4 +526,4 @@ def _unknown_fields(fields: Raw, command_type: type[Command]) -> set[str]:
 
 
 def _unknown_command_error(description: str, hint: str = UPGRADE_HINT) -> UnknownCommandError:
-    return UnknownCommandError(f"found {description}", hint=hint)
+    return UnknownCommandError(f"unsupported command {description}", hint=hint)

@@ -1,7 +1,8 @@
 """Request deduplication, which makes it safe to retry a proposal (Ongaro's dissertation, 6.3).
 
-Every proposal has a request ID. The ID contains the peer's incarnation, so that a late result never matches a request
-that was made after a restart. A task submission is the exception: its request ID is derived from the task's ID alone.
+Every proposal has a request ID. The ID contains the peer's *incarnation*, a number that increases with each start, so
+that a late result never matches a request that was made after a restart. A task submission is the exception: its
+request ID is derived from the task's ID alone.
 
 The state machine caches the results of recent requests, so that a retry changes nothing and gets the same result.
 """
@@ -21,7 +22,7 @@ CachedResult = tuple[str, bytes]
 
 
 class RequestIdGenerator:
-    """Generates the request IDs of one incarnation. A peer must have only one, since two would collide."""
+    """Generates the request IDs of one incarnation. A peer must use only one generator, or its IDs would collide."""
 
     def __init__(self, name: str, incarnation: int) -> None:
         self._prefix = f"{name}:{incarnation}:"

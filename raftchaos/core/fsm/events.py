@@ -78,6 +78,6 @@ class EventLog:
         return errors
 
     def reset(self, index: int) -> None:
-        """Clear the buffer after restoring a snapshot, which has no events up to its `index`."""
+        """Clear the buffer after restoring a snapshot at `index`. All events up to that index count as dropped."""
         self._events.clear()
         self._last_dropped_position = (index, _LAST_EVENT_NUMBER)

@@ -34,7 +34,7 @@ def check(state: ClusterState) -> list[str]:
 
 
 def check_integrity(state: ClusterState) -> list[str]:
-    """Return a message for each inconsistent key or dangling reference. A snapshot with any is rejected."""
+    """Return a message for each inconsistent key or dangling reference. A snapshot with such a defect is rejected."""
     return [*_check_keys(state), *_check_references(state)]
 
 
@@ -49,11 +49,15 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
     )
     for kind, table in tables:
-        yield from (f"the {kind} {key} calls itself {own_id}" for key, own_id in table.items() if key != own_id)
+        yield from (
+            f"the {kind} {own_id} is stored under the key {key}" for key, own_id in table.items() if key != own_id
+        )
     if state.access.signer and state.access.signer not in state.access.authorities:
         yield "the signing CA is not trusted"
-    yield from (f"the task {key} is unfinished and finished" for key in sorted(state.tasks) if key in state.finished)
-    yield from (f"the halt {key} is lifted and in force" for key in sorted(state.halts) if key in state.lifted)
+    yield from (
+        f"the task {key} is both unfinished and finished" for key in sorted(state.tasks) if key in state.finished
+    )
+    yield from (f"the halt {key} is both lifted and in effect" for key in sorted(state.halts) if key in state.lifted)
 
 
 def _check_references(state: ClusterState) -> Iterator[str]:
@@ -67,7 +71,7 @@ def _check_references(state: ClusterState) -> Iterator[str]:
         elif run.node != ANY_NODE and run.node not in task.targets:
             yield f"the run {key} is on {run.node}, which is not a target"
         elif key.node != ANY_NODE and key.node != run.node:
-            yield f"the run {key} is on {run.node}"
+            yield f"the run {key} is on {run.node}, not on the node in its id"
     for key in sorted(state.unreverted):
         run = state.unreverted[key]
         if run.status is not RunStatus.REVERT_FAILED:
@@ -85,16 +89,16 @@ def _check_live_runs(state: ClusterState) -> Iterator[str]:
         if node is None or node.incarnation != run.incarnation:
             yield f"the run {key} is {run.status} on an incarnation of {run.node} that is not registered"
         elif node.status is NodeStatus.FAILED:
-            yield f"the run {key} is {run.status} on {run.node}, which is failed"
+            yield f"the run {key} is {run.status} on {run.node}, which has failed"
         if not run.granted_ms:
             yield f"the run {key} is {run.status} and was never granted"
 
 
 def _check_blast_radius(state: ClusterState) -> Iterator[str]:
-    """Check guarantees G5 and G7 of `docs/guarantees.md`.
+    """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/guarantees.md`).
 
     A sequential task is on one node, no two runs inject the same fault into one target, and no limit is exceeded. A
-    task's limits apply only while it has faults of its own; otherwise it merely waits.
+    task's limits are checked only while the task has faults of its own, because a waiting task affects nothing.
     """
     runs = runs_in_blast_radius(state)
     affected_nodes = nodes_of(runs)
@@ -104,10 +108,10 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
         task_runs = [run for run in runs if run.id.task == key]
         has_started = any(run.status in _STARTED_STATUSES for run in task_runs)
         if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
-            yield f"{len(affected_nodes)} nodes are under faults, the task {key} allows {task.max_nodes}"
+            yield f"{len(affected_nodes)} nodes have faults, but the task {key} allows {task.max_nodes}"
         max_pods = task.orchestration.limits.max_pods
         if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(pods) > max_pods:
-            yield f"{len(pods)} pods are under faults, the task {key} allows {max_pods}"
+            yield f"{len(pods)} pods have faults, but the task {key} allows {max_pods}"
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
             yield f"the sequential task {key} is on {sorted(nodes_of(task_runs))}"
     run_by_injection: dict[tuple[str, str, str], str] = {}
@@ -115,7 +119,7 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
         for target, fault in product(run.targets, sorted(fault_keys(state, run))):
             first_run = run_by_injection.setdefault((run.node, target, fault), str(run.id))
             if first_run != str(run.id):
-                yield f"{target} of {run.node} is under {fault} of {first_run} and {run.id}"
+                yield f"both {first_run} and {run.id} inject {fault} into {target} of {run.node}"
 
 
 def _check_tasks(state: ClusterState) -> Iterator[str]:
@@ -132,11 +136,11 @@ def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
     if task.status is not TaskStatus.RUNNING and statuses & running_statuses:
         yield f"the task {task.id} is {task.status} and has runs that are {sorted(statuses & running_statuses)}"
     if not task.unfinished:
-        yield f"the task {task.id} is {task.status} and among the unfinished"
+        yield f"the task {task.id} is {task.status} but is listed as unfinished"
     is_reverting = task.status is TaskStatus.REVERTING
     has_final_status = task.final is not None
     if task.status is not TaskStatus.RECOVERING and is_reverting != has_final_status:
-        yield f"the task {task.id} is {task.status} and is to end as {task.final}"
+        yield f"the task {task.id} is {task.status} but its final status is {task.final}"
     open_slots: set[tuple[int, str]] = set()
     live_step_nodes: set[tuple[int, str]] = set()
     for run in runs:
@@ -173,7 +177,9 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("trusted CAs", len(state.access.authorities), 2),
         ("revoked data directories", len(state.access.revoked), limits.MAX_REVOKED_DIRECTORIES),
     )
-    yield from (f"{size} {label}, at most {max_size}" for label, size, max_size in bounds if size > max_size)
+    yield from (
+        f"there are {size} {label}, but the limit is {max_size}" for label, size, max_size in bounds if size > max_size
+    )
     yield from (
         f"the finished task {key} takes {len(data)} bytes"
         for key, data in state.finished.items()

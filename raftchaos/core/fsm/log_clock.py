@@ -14,10 +14,10 @@ MAX_DRIFT_SECONDS: Final = 1.0
 class LogClock:
     """A clock whose wall time follows CLOCK_BOOTTIME if the system clock is set during a task.
 
-    Deadlines, delays and offer timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead
-    for a few seconds, every task would miss its deadline. Every peer therefore tracks the leader's time, and continues
-    from it if it becomes the leader, or from the newest timestamp in the log if that is later. Once no task is left,
-    the system's wall clock is used again.
+    Deadlines, delays and timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead for a
+    few seconds, every task would miss its deadline. Every peer therefore tracks the leader's time. A peer that becomes
+    the leader continues from that time, or from the newest timestamp in the log if that is later. Once all tasks have
+    finished, the system's wall clock is used again.
     """
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:

@@ -175,9 +175,9 @@ class ReplicatedState:
 
 
 def _handler_deduplicates(command: Command, cached_result: CommandResult) -> bool:
-    """Return whether the handler deals with a repeat itself, as it does for an accepted submission.
+    """Return whether a repeated command is passed to its handler instead of being answered from the cache.
 
-    The handler compares the experiment with that of the existing task.
+    This applies to an accepted submission, whose handler compares the experiment with that of the existing task.
     """
     return isinstance(command, SubmitTask) and bool(cached_result["ok"])
 
@@ -190,7 +190,8 @@ def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
 def _repeated_result(command: Command, cached_result: CommandResult) -> CommandResult:
     """Return the result for a repeated request.
 
-    For a refused submission it explains that the ID is used up, because the original reason may no longer apply.
+    For a refused submission, the result says that the task ID cannot be reused, because the original reason for the
+    refusal may no longer apply.
     """
     if not isinstance(command, SubmitTask):
         return {**cached_result, "repeated": True}
@@ -198,4 +199,9 @@ def _repeated_result(command: Command, cached_result: CommandResult) -> CommandR
         f"the task id {command.id} was refused before: {cached_result['error']}", limits.MAX_RESULT_TEXT_LENGTH
     )
     refusal = {key: value for key, value in cached_result.items() if key not in HINT_KEYS}
-    return {**refusal, "repeated": True, "error": message, "hint": "a refused id stays refused: submit with another id"}
+    return {
+        **refusal,
+        "repeated": True,
+        "error": message,
+        "hint": "a refused id cannot be reused; submit with another id",
+    }

@@ -39,7 +39,7 @@ class Notice(Record, frozen=True):
     waiting: tuple[str, ...]
     """The sorted names of the receivers that are not known to have received the notice."""
     plain_reason: str = ""
-    """The reason for a verdict with its keywords spelled out. Other kinds of notices have none."""
+    """The reason for a verdict in plain language, without keywords. Empty for other kinds of notices."""
     reason_codes: tuple[str, ...] = ()
     """The codes of the reasons for a verdict, the main reason first."""
 

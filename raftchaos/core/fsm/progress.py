@@ -1,10 +1,13 @@
-"""The progress of a task, derived from its runs.
+"""The progress of a task, derived from its runs. A *run* is one step of the task on one node.
 
-A *slot* is a unit of work that one run at a time carries out. It is a step on one node in the modes parallel and
-sequential, a whole step in leaderAssigned, and one of the nodes that a step needs in peerToPeer. The runs of a slot are
-its *attempts*. Each iteration of the steps has its own slots.
+A *slot* is a unit of work that one run at a time carries out, and the runs of a slot are its *attempts*. Each iteration
+of the steps has its own slots. What a slot is depends on the coordination mode:
 
-A run is *cut short* if a pause or the replacement of its target ends it. The next attempt gets its remaining time.
+- In parallel and sequential, a step has one slot for each target node.
+- In leaderAssigned, a step has a single slot.
+- In peerToPeer, a step has as many slots as it needs nodes.
+
+A run is *cut short* if a pause or the replacement of its target ends it. The next attempt gets the remaining time.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ class SlotState(StrEnum):
     OPEN = "open"
     """The last attempt has not ended."""
     AGAIN = "again"
-    """Another attempt will follow, because the last one was cut short, or was lost or failed with retries left."""
+    """Another attempt will follow. The last one was cut short, or it was lost or failed and retries remain."""
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     """The fault itself failed, and no attempt will follow."""
@@ -85,7 +88,8 @@ def max_concurrent_nodes(task: Task) -> int:
 def slot_of(task: Task, run: RunId) -> str:
     """Return the slot that a run belongs to.
 
-    In peerToPeer, the k slots of a step interleave their attempt numbers: 1, k + 1 and 2k + 1 belong to the first.
+    In peerToPeer, the k slots of a step interleave their attempt numbers: attempts 1, k + 1 and 2k + 1 belong to the
+    first slot.
     """
     mode = task.orchestration.mode
     if mode is CoordinationMode.LEADER_ASSIGNED:
@@ -155,7 +159,8 @@ class Progress:
             attempt = attempts[-1].id.attempt + 1 if attempts else 1
         full_duration = task.orchestration.steps[step].duration_seconds
         if not attempts and task.orchestration.mode is CoordinationMode.PARALLEL:
-            # All nodes begin a step together, so a node that starts late has received pods in the middle of it.
+            # All nodes begin a step together. A node starts late only if pods moved to it during the step, so it gets
+            # just the remaining time.
             step_runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
             cut_short = [run for run in step_runs if run.reason in run_reasons.CUT_SHORT]
             if cut_short:
@@ -292,7 +297,7 @@ def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[R
 def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a slot in an exploration that tries one set of faults per step.
 
-    The faults of a set must be active together, so a lost run is repeated only together with all others.
+    The faults of a set must be active together, so a lost run is repeated only if the step's other runs are too.
     """
     state = _ordinary_slot_state(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
@@ -308,7 +313,9 @@ def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run
 
 
 def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
-    """Return the state of a slot whose run was cut short. If its pods have moved, their new nodes continue."""
+    """Return the state of a slot whose run was cut short. If the pods have moved, the step continues on their new
+    nodes.
+    """
     if step.nodes and run.node not in step.nodes:
         return SlotState.SKIPPED
     return SlotState.AGAIN if seconds_left(run) > MIN_REMAINING_SECONDS else SlotState.SUCCEEDED

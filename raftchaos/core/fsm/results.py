@@ -44,7 +44,7 @@ def ok(**data: Any) -> CommandResult:
 
 
 def refuse(code: str, error: str, *, hint: Hint = "", **data: Any) -> CommandResult:
-    """Return the result of a refused command. `error` says what was found and what was expected."""
+    """Return the result of a refused command. `error` is the message for the user."""
     refusal: CommandResult = {"ok": False, "code": code, "error": clip(error, limits.MAX_RESULT_TEXT_LENGTH), **data}
     if hint:
         refusal |= encode_hint(clip(hint, limits.MAX_RESULT_TEXT_LENGTH) if isinstance(hint, str) else hint)

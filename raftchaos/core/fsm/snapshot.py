@@ -70,6 +70,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     magic: str
     version: int
     applied: Count
+    """The log index of the last applied entry."""
     term: Count
     leader: str
     leader_ms: Count
@@ -79,15 +80,21 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     unreverted: tuple[Run, ...]
     finished: tuple[bytes, ...]
     forgotten: bytes
+    """The concatenated ID hashes of the tasks that were evicted from the history."""
     halts: tuple[HaltRecord, ...]
     lifted: tuple[str, ...]
+    """The IDs of recently lifted halts."""
     completed: _Counts
+    """The number of finished tasks by outcome and mode."""
     older: _CachedResults
+    """The older generation of the cached request results."""
     younger: _CachedResults
+    """The younger generation of the cached request results."""
     access: _StoredAccess
     notices: tuple[Notice, ...]
     notices_dropped: Count
     audited: Count
+    """The log index of the newest audit record."""
     wall_ms: Count = 0
     schedules: tuple[Schedule, ...] = ()
     freezes: tuple[Freeze, ...] = ()
@@ -145,12 +152,12 @@ def unpack(data: bytes) -> Snapshot:
     try:
         header = unpack_record(data, _Header)
     except ValueError as error:
-        raise ValueError(f"not a snapshot of raftchaos: {error}") from None
+        raise ValueError(f"not a raftchaos snapshot: {error}") from None
     if header.magic != MAGIC:
-        raise ValueError("not a snapshot of raftchaos")
+        raise ValueError("not a raftchaos snapshot")
     if header.version != VERSION:
         raise UnsupportedFormat(
-            f"found a snapshot of version {header.version}, this release knows version {VERSION}",
+            f"cannot read a snapshot of version {header.version}: this release knows version {VERSION}",
             hint=UPGRADE_HINT if header.version > VERSION else EARLIER_BUILD_HINT,
         )
     try:
@@ -159,18 +166,18 @@ def unpack(data: bytes) -> Snapshot:
         raise ValueError(f"the snapshot is damaged: {error}") from None
     violations = check_integrity(snapshot.state)
     if violations:
-        raise ValueError(f"the snapshot contradicts itself: {violations[0]}")
+        raise ValueError(f"the snapshot is inconsistent: {violations[0]}")
     return snapshot
 
 
 def _from_stored(stored: _StoredSnapshot) -> Snapshot:
     hash_bytes = task_summary.HASH_BYTES
     if len(stored.forgotten) % hash_bytes:
-        raise ValueError("the hashes of forgotten tasks are cut off")
+        raise ValueError("the list of evicted task hashes is truncated")
     hashes = (stored.forgotten[offset : offset + hash_bytes] for offset in range(0, len(stored.forgotten), hash_bytes))
     finished = {task_summary.decode_summary(data).id: data for data in stored.finished}
     if len(finished) != len(stored.finished):
-        raise ValueError("found a finished task twice")
+        raise ValueError("a finished task occurs twice")
     for _, result in stored.older + stored.younger:
         unpack_record(result, dict)
     state = ClusterState(
@@ -212,5 +219,5 @@ def _index_by(field_name: str, records: Iterable[Any]) -> dict[Any, Any]:
     index: dict[Any, Any] = {}
     for record in records:
         if index.setdefault(getattr(record, field_name), record) is not record:
-            raise ValueError(f"found the {field_name} {getattr(record, field_name)!r} twice")
+            raise ValueError(f"the {field_name} {getattr(record, field_name)!r} occurs twice")
     return index

@@ -18,11 +18,12 @@ from raftchaos.records.record import Count, Record
 
 
 class HaltRecord(Record, frozen=True):
-    """A halt that is in effect."""
+    """A halt (an emergency stop of all faults) that is in effect."""
 
     id: str
     reason: str
     origin: str
+    """The name of the node at which the halt was requested."""
     wall_ms: Count
 
 
@@ -37,11 +38,12 @@ class ClusterState(Struct, frozen=True):
     finished: dict[str, bytes] = field(default_factory=dict)
     """The finished tasks, oldest first, each encoded by `raftchaos.core.fsm.task_summary.summarize`."""
     forgotten: dict[bytes, None] = field(default_factory=dict)
-    """The hashed IDs of tasks that have left the history, oldest first."""
+    """The hashed IDs of the tasks that were evicted from `finished`, oldest first, so that their IDs are not reused."""
     unreverted: dict[RunId, Run] = field(default_factory=dict)
     """The runs whose faults could not be reverted, including those of finished tasks.
 
-    Such a run counts toward the blast radius until its node reports it as reverted, restarts or is removed.
+    Such a run counts toward the limits on simultaneous faults until its node reports the revert, restarts or is
+    removed.
     """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
     lifted: dict[str, None] = field(default_factory=dict)
@@ -53,6 +55,7 @@ class ClusterState(Struct, frozen=True):
     """The time at which that leader announced itself."""
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
+    """The periods during which no task is accepted, by ID."""
     completed: dict[str, int] = field(default_factory=dict)
     """The number of finished tasks by "<verdict or status>/<mode>", for metrics."""
     access: Access = field(default_factory=Access)

@@ -52,7 +52,7 @@ MAX_LIVE_SECONDS: Final = 900
 _TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
 """The average time from the start of a second of traffic until its sample."""
 _RECENT_SPANS: Final = 5
-"""The number of spans, usually of one second, that a live report calls "now"."""
+"""The number of most recent spans that make up the period "now" in a live report. A span is usually one second."""
 _MAX_SPANS: Final = 600
 """The largest number of spans in a record, which is as many as a chart can show."""
 _MAX_FAILURES: Final = 20
@@ -245,8 +245,8 @@ def build_record(
 ) -> TaskRecord:
     """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
     task = task_with_runs.task
-    searched = replace(task.searched, findings=redact_findings(task.searched.findings))
-    task = replace(task, orchestration=redact_experiment(task.orchestration), searched=searched)
+    search_state = replace(task.searched, findings=redact_findings(task.searched.findings))
+    task = replace(task, orchestration=redact_experiment(task.orchestration), searched=search_state)
     redacted = replace(task_with_runs, task=task)
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
@@ -289,7 +289,8 @@ def _record_probe(
         totals_by_span[index] = _add_counts(counts, sample.counts), unknown
         if sample.failure is None or len(failures) >= _MAX_FAILURES:
             continue
-        # Failures that differ only in facts that the sentence rounds away would be identical lines in a report.
+        # Compare the descriptions, because failures that differ only in rounded details would look identical in a
+        # report.
         if not failures or describe_failure(failures[-1][1]) != describe_failure(sample.failure):
             failures.append((sample.at_ms, sample.failure))
     failure_offsets_ms = (
@@ -419,7 +420,7 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
     total = 0
     bad = 0
     unknown = 0
-    spans_to_hold = 0  # A result stands until the next one is due.
+    spans_to_hold = 0  # Repeat a result in the following spans until the probe's next sample is due.
     sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
     for span in (span for recorded in by_node.values() for span in recorded.spans if span.place < spans.count):
         counts, span_unknown = sums[span.place]

@@ -34,7 +34,7 @@ from raftchaos.records.record import Count, Finite, Record, pack, unpack
 NOT_REACHED: Final = "notReached"
 """The status of a step or node that had no run."""
 _MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body of a response.
-_SHORT_REASON_BYTES: Final = 300  # All reasons of an evaluation fit into any summary at this size.
+_SHORT_REASON_BYTES: Final = 300  # At this size, all reasons of an evaluation fit into a summary.
 _SHORT_STEP_NAME_BYTES: Final = 24
 _MAX_EFFECT_COUNT: Final = 2**63 - 1
 HASH_BYTES: Final = 8
@@ -76,6 +76,7 @@ class FinishedNode(Record, frozen=True, omit_defaults=True):
     reason: str = ""
     runs: Count = 0
     touched: Count = 0
+    """The number of requests, connections, packets or processes that the faults affected on the node."""
     effects: Effect = field(default_factory=dict)
 
 
@@ -83,7 +84,7 @@ class FinishedRun(Record, frozen=True, array_like=True):
     """The result of a run."""
 
     id: RunId
-    """The run's ID with an empty task, to save space. `FinishedTask.expand_run` restores it."""
+    """The run's ID, with the task ID left empty to save space. `FinishedTask.expand_run` restores the task ID."""
     node: str
     status: RunStatus
     reason: str
@@ -122,6 +123,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     recovering_ms: Count = 0
     """The time at which the last fault was reverted, or 0 if recovery was not observed."""
     judged: Evaluation = Evaluation()
+    """The leader's evaluation of the service."""
     approved_by: str = ""
     shed: tuple[str, ...] = ()
     """The names of the details that were dropped to save space."""
@@ -218,7 +220,7 @@ def hash_task_id(task_id: str) -> bytes:
 
 
 def fingerprint(orchestration: ResolvedOrchestration) -> bytes:
-    """Return the hash by which a finished task recognizes its experiment."""
+    """Return the hash of an experiment, which shows whether a resubmission matches a finished task."""
     return bytes.fromhex(orchestration.digest)[:HASH_BYTES]
 
 

@@ -1,7 +1,8 @@
-"""Bound the size of reasons before they enter the replicated state.
+"""Bound the size of reasons (structured explanations of a result) before they enter the replicated state.
 
-Names and error messages make the size of a reason unpredictable, but admission has reserved a fixed number of bytes for
-each task. A reason that exceeds its limit becomes `Abridged`, which keeps its code and the start of its sentence.
+Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
+task. A reason that exceeds its limit is replaced by an `Abridged` reason, which keeps the original's code and the start
+of its text.
 """
 
 from __future__ import annotations

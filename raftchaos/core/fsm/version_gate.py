@@ -1,8 +1,8 @@
 """The version gate for rolling upgrades: a peer proposes only commands that every node knows.
 
-A peer that meets a command from a later release has to stop (see `commands.UnknownCommandError`). A newer peer
+A peer that encounters a command from a later release has to exit (see `commands.UnknownCommandError`). A newer peer
 therefore holds back new commands until the registry shows that all nodes have been upgraded. The gate only limits
-proposals. If an old peer returns or joins afterward, that peer stops, but its state never diverges.
+proposals. If an old peer returns or joins afterward, that peer exits, but its state never diverges.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
             f"{kind.kind} needs release {kind.since}; these nodes run an older one, or have not reported theirs yet: "
             f"{join_names(outdated_nodes)}",
             hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
-            "or `raftchaos node remove` one that is gone for good",
+            "or use `raftchaos node remove` for a node that is permanently gone",
         )
 
 

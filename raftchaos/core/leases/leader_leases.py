@@ -1,12 +1,16 @@
 """The leader's side of the lease protocol: a failure detector with fencing, valid for one term.
 
-The leader does not store when leases end. It only records the arrival of each node's last ping that it could answer.
-The node's lease ends at most `limits.LEASE_SECONDS` after it sent that ping, so its faults are certain to be reverted
+A *lease* is the time until which a node may keep faults active. The node renews it with a *ping*, which the leader
+answers with a *pong* after a *confirmation round*, in which a quorum confirms the leadership. An *incarnation* is one
+start of a node.
+
+The leader does not store when leases end. It only records the arrival of each node's last answerable ping. The node's
+lease ends at most `limits.LEASE_SECONDS` after that ping was sent, so its faults are certain to be reverted
 `limits.NODE_FAILURE_TIMEOUT` after the arrival. Once a `NodeFailed` has been issued for a node, the node is *fenced*:
 no ping of that incarnation is answered until the node itself has applied that command.
 
-A new leader needs no earlier state. Every ping that its predecessors answered was sent before its election, so it waits
-for the same time from the election. All times are in seconds of the leader's boot clock.
+A new leader needs no earlier state. Every ping that its predecessors answered was sent before its election, so it
+counts the failure timeout from the election. All times are in seconds of the leader's boot clock.
 """
 
 from __future__ import annotations
@@ -57,6 +61,7 @@ class Ping(PeerMessage, frozen=True):
     applied: Count
     """The Raft index that the node has applied."""
     newest_pong: Count
+    """The sequence number of the newest pong that the node has received."""
     health_problems: Texts = ()
     """The reasons why the node is unhealthy, as text for users. This is empty if it is healthy."""
     reverting: Texts = ()
@@ -90,7 +95,7 @@ class _NodeMonitor:
     incarnation: int
     directory: str
     answerable_at: float
-    """When its last answerable ping arrived, or initially when the leader learned of the incarnation."""
+    """The arrival time of the last answerable ping. Initially, the time at which the leader learned of the node."""
     pong_acknowledged_at: float
     """When a ping last acknowledged a new pong, or initially when the first ping arrived."""
     newest_pong: int = 0
@@ -99,7 +104,7 @@ class _NodeMonitor:
     fenced: bool = False
     stalled: bool = False
     knows_of_failure: bool = False
-    """Whether the node is marked as failed, and a ping has shown that it has applied that command."""
+    """Whether the node is marked as failed, and a ping has shown that the node has applied its `NodeFailed`."""
     has_pinged: bool = False
     health_problems: tuple[str, ...] = ()
     reverting: frozenset[str] = frozenset()
@@ -239,8 +244,8 @@ class LeaderLeases:
     def _mark_hanging_nodes(self, now: float) -> None:
         """Mark the nodes that ping but do not end their runs as stalled, so that their leases expire.
 
-        A node that reports that it is still reverting gets extra time to report a failure. If it were declared failed
-        earlier, its run would count as interrupted while its fault is still active.
+        A node that is still trying to revert gets extra time to report that the revert failed. If the node were
+        declared failed earlier, its run would count as interrupted while the fault is still active.
         """
         for run, since in self._live_runs.values():
             monitor = self._monitors.get(run.node)

@@ -1,9 +1,10 @@
 """The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
-The node records when it sent each ping. A pong proves that the leader had a quorum after that ping arrived, so no
-leader may declare the node failed until the ping is `limits.NODE_FAILURE_TIMEOUT` old. The node may therefore keep
-faults active until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` to revert them. All
-times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
+A *lease* is the time until which the node may keep faults active. The node sends *pings* to the leader and records when
+it sent each. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived, so no leader may
+declare the node failed until the ping is `limits.NODE_FAILURE_TIMEOUT` old. The node may therefore keep faults active
+until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` to revert them. All times are in
+seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """
 
 from __future__ import annotations
@@ -108,16 +109,16 @@ class NodeLease:
 
     def _take_effect(self, now: float) -> LeaseChange:
         """Renew the lease with the newest pong whose commit index is applied. An expired lease is never extended."""
-        lapsed = self.check(now).lapsed
+        expired_epoch = self.check(now).lapsed
         ping_times = [pong.ping_sent_at for pong in self._pending_pongs if pong.commit_index <= self._applied_index]
         if not ping_times:
-            return LeaseChange(lapsed=lapsed)
+            return LeaseChange(lapsed=expired_epoch)
         self._pending_pongs = [pong for pong in self._pending_pongs if pong.commit_index > self._applied_index]
         end = max(ping_times) + limits.LEASE_SECONDS
         if end <= now or (self._epoch_is_open and end <= self._end):
-            return LeaseChange(lapsed=lapsed)
+            return LeaseChange(lapsed=expired_epoch)
         if not self._epoch_is_open:
             self._epoch_is_open = True
             self._epoch += 1
         self._end = end
-        return LeaseChange(renewed=True, lapsed=lapsed)
+        return LeaseChange(renewed=True, lapsed=expired_epoch)

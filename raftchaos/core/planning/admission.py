@@ -58,7 +58,7 @@ class Admission:
     """The task, or None if the experiment was refused before its targets were chosen."""
     refusals: tuple[CommandResult, ...] = ()
     only_lacks_capabilities: bool = False
-    """Whether missing capabilities are the only reason for the refusal. Only the targets know why they lack them."""
+    """Whether missing capabilities are the only reason for the refusal. The target nodes can explain the details."""
 
     @property
     def accepted(self) -> Task | None:
@@ -71,8 +71,8 @@ def task_id_problem(task_id: str) -> str:
     if len(task_id) <= limits.MAX_TASK_ID_LENGTH and _TASK_ID_PATTERN.fullmatch(task_id):
         return ""
     return (
-        f"found the task id {results.quoted(task_id)}, expected at most {limits.MAX_TASK_ID_LENGTH} letters, digits, "
-        "and . _ - after the first"
+        f"invalid task id {results.quoted(task_id)}: use at most {limits.MAX_TASK_ID_LENGTH} letters, digits, "
+        "dots, underscores and hyphens, starting with a letter or digit"
     )
 
 
@@ -86,7 +86,7 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
     if len(state.tasks) >= limits.MAX_UNFINISHED_TASKS:
         return _refused_admission(
             results.REFUSED,
-            f"there are {len(state.tasks)} unfinished tasks, at most {limits.MAX_UNFINISHED_TASKS} are allowed",
+            f"there are {len(state.tasks)} unfinished tasks, and at most {limits.MAX_UNFINISHED_TASKS} are allowed",
             hint="wait until some have ended, or cancel some",
         )
     targets = targeting.select_nodes(state.nodes, orchestration)
@@ -136,7 +136,9 @@ def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
         freeze = state.freezes[key]
         if freeze.from_ms <= wall_ms < freeze.to_ms:
             message = f"no experiment may start now: {freeze.reason or freeze.id}"
-            return results.refuse(results.REFUSED, message, hint=InspectWith("raftchaos freeze list", "until when"))
+            return results.refuse(
+                results.REFUSED, message, hint=InspectWith("raftchaos freeze list", "when the freeze ends")
+            )
     return None
 
 
@@ -224,7 +226,7 @@ def _check_capacity(state: ClusterState, needed_bytes: int) -> list[CommandResul
     return [
         results.refuse(
             results.REFUSED,
-            f"the task and its runs may need {needed_bytes} bytes of the replicated state, {available_bytes} are free",
+            f"the task may need {needed_bytes} bytes of the replicated state, but only {available_bytes} are free",
             hint="wait until other tasks have ended, or use fewer targets, steps or iterations",
         )
     ]
@@ -253,7 +255,7 @@ def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
         return [
             results.refuse(
                 results.REFUSED,
-                f"a parallel task would inject faults on {max_concurrent_nodes(task)} nodes, {limit_text}",
+                f"a parallel task would inject faults on {max_concurrent_nodes(task)} nodes, but {limit_text}",
                 hint="choose fewer nodes, raise the limits, or use another coordinationMode",
             )
         ]
@@ -263,7 +265,7 @@ def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
         return [
             results.refuse(
                 results.REFUSED,
-                f"each step needs {nodes_per_step(task)} nodes, only {target_count} match and can run it",
+                f"each step needs {nodes_per_step(task)} nodes, but only {target_count} match and can run it",
             )
         ]
     return []
@@ -311,7 +313,9 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
     missing = sorted(asserted_proxies.difference(known_proxies))
     if not missing:
         return []
-    hint = f"there are {results.join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
+    hint = (
+        f"known proxies: {results.join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
+    )
     return [results.refuse(results.REFUSED, f"an assertion refers to {missing[0]}, which is not a proxy", hint=hint)]
 
 
@@ -332,8 +336,8 @@ def _check_capabilities(
 ) -> tuple[tuple[str, ...], list[CommandResult]]:
     """Return the targets that can run the experiment, and the refusals for missing capabilities.
 
-    If every target runs every step, all targets must be capable. In the assigned modes each step needs only one capable
-    node, and nodes that can run no step are removed from the targets.
+    If every target runs every step, all targets must be capable. In leaderAssigned and peerToPeer, each step needs only
+    one capable node, and nodes that can run no step are removed from the targets.
     """
     steps = orchestration.steps
     if orchestration.mode not in ASSIGNED_MODES:

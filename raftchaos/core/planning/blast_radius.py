@@ -1,6 +1,7 @@
 """Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
 
-The *blast radius* is the set of nodes, pods and targets that may be affected at the same time.
+The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A *run* is one step of a
+task on one node.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
 
 
 class BlastRadius:
-    """The faults that may be active in one state, collected once so that many runs can be checked."""
+    """The faults that may be active in a cluster state, collected once so that many runs can be checked."""
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state
@@ -87,12 +88,14 @@ class BlastRadius:
         if limiting_task is not None:
             return (
                 f"limit: {len(affected_nodes)} nodes would have faults, "
-                f"the task {limiting_task.id} allows {limiting_task.max_nodes}"
+                f"but the task {limiting_task.id} allows {limiting_task.max_nodes}"
             )
         if self._strictest_pod_limit is not None:
             pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
             if len(pods) > self._strictest_pod_limit:
-                return f"limit: {len(pods)} pods would have faults, a running task allows {self._strictest_pod_limit}"
+                return (
+                    f"limit: {len(pods)} pods would have faults, but a running task allows {self._strictest_pod_limit}"
+                )
         keys = fault_keys(self.state, run)
         busy_targets = {
             target

@@ -14,10 +14,10 @@ from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 
 PROXY_FAULT_TYPES: Final = frozenset({"latency", "http_error", "reset_peer"})
-"""The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one.
+"""The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one proxy.
 
 This set is frozen at the first release, because replicas with different sets would diverge. For newer fault types, the
-node itself reports what it lacks before the task is accepted.
+node itself reports a missing proxy before the task is accepted.
 """
 
 

@@ -1,6 +1,8 @@
 """Evaluates the `when` condition of a step.
 
-A condition is evaluated once, when the step is planned. Later leaders read the result from the step's runs.
+A condition is evaluated once, when the step is planned. Later leaders read the result from the step's runs. Several
+steps can share a condition: `when.of` is the index of the step that evaluates it, and `when.holds` is the result that
+this step requires.
 """
 
 from __future__ import annotations

@@ -46,7 +46,9 @@ def pack_dry_run_state(state: ClusterState) -> bytes:
 
 
 def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
-    """Perform a dry run on plain data. This runs in another process, because a task may have very many runs."""
+    """Perform a dry run on JSON-compatible data. This runs in a separate process, because large tasks take long to
+    plan.
+    """
     cluster_state = snapshot.unpack(from_plain(state, bytes)).state
     return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
 

@@ -1,4 +1,7 @@
-"""Estimates a task's progress for progress bars and metrics. No decision depends on the estimate."""
+"""Estimates a task's progress for progress bars and metrics. No decision depends on the estimate.
+
+A *slot* is the work for which a step needs one node, and its successive runs are its *attempts*.
+"""
 
 from __future__ import annotations
 
@@ -92,7 +95,7 @@ def current_step(task: Task, runs: Iterable[Run]) -> int:
 
 
 def _slot_fraction(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
-    """Return the completed part of a slot. A new attempt continues after a pause, and otherwise starts over."""
+    """Return the completed part of a slot. An attempt after a pause continues the work, and any other starts over."""
     if state not in UNSETTLED_STATES:
         return 1.0
     if state is SlotState.EMPTY:

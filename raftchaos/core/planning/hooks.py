@@ -1,6 +1,6 @@
-"""Decides when a task's start and end hooks are due.
+"""Decides when a task's hooks, the calls to external systems at its start and end, are due.
 
-The leader marks them as due in the log. A node then calls them (`raftchaos.agent.hooks`) and reports the results.
+The leader marks the hooks as due in the log. A node then calls them (`raftchaos.agent.hooks`) and reports the results.
 """
 
 from __future__ import annotations
@@ -24,30 +24,35 @@ _END_HOOK_TIMEOUT_SECONDS: Final = 300.0
 def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Command]) -> list[Command]:
     """Return a task's planned commands, or hold them back while hooks have to be called first.
 
-    In their place, the result is the command that makes the hooks due, nothing while calls are outstanding, or the
-    command that aborts the task if a start hook has failed.
+    While the commands are held back, the result is one of the following:
+
+    - the command that makes the hooks due;
+    - an empty list, while calls are outstanding;
+    - the command that aborts the task, if a start hook has failed.
     """
     task = progress.task
     term = round_.state.term
-    # A start hook may have silenced alerts, so the end hooks must follow even if no fault did.
+    # A start hook may have silenced alerts, so the end hooks must run even if no fault was injected.
     has_begun = task.started_ms or task.hooks_at is not None
     finish_command = next((command for command in planned if isinstance(command, FinishTask)), None)
     no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
     if no_step_ran and any(isinstance(command, PlanRuns) for command in planned):
-        at = HookAt.START
+        hook_phase = HookAt.START
     elif finish_command is not None and has_begun and not round_.state.halted:
-        at = HookAt.END
+        hook_phase = HookAt.END
     else:
         return planned
-    hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if at in hook.at]
+    hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if hook_phase in hook.at]
     if not hook_indexes:
         return planned
-    if task.hooks_at is not at:
-        return [CallHooks(term, task.id, at, Evaluation() if finish_command is None else finish_command.judged)]
-    called = {call.hook: call.failure for call in task.called if call.at is at}
-    for hook, failure in called.items():
-        if at is HookAt.START and failure is not None:
+    if task.hooks_at is not hook_phase:
+        return [CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.judged)]
+    failure_by_called_hook = {call.hook: call.failure for call in task.called if call.at is hook_phase}
+    for hook, failure in failure_by_called_hook.items():
+        if hook_phase is HookAt.START and failure is not None:
             reason = StartHookFailed(task.orchestration.hooks[hook].asks.name, failure)
             return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
     timed_out = round_.now_ms - task.hooks_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
-    return planned if len(called) == len(hook_indexes) or (at is HookAt.END and timed_out) else []
+    return (
+        planned if len(failure_by_called_hook) == len(hook_indexes) or (hook_phase is HookAt.END and timed_out) else []
+    )

@@ -1,11 +1,12 @@
 """Plans the next runs of a task according to its coordination mode.
 
-The modes are parallel, sequential, leaderAssigned and peerToPeer. A *slot* is a unit of work that one run at a time
-carries out (see `raftchaos.core.fsm.progress`). The modes differ in which node gets a slot, and in which failures end
-the task. A mode's function returns the commands that are due, an empty list while the task waits, or None once the
-iteration is over.
+The modes are parallel, sequential, leaderAssigned and peerToPeer. A *run* is one step on one node, and a *slot* is a
+unit of work that one run at a time carries out (see `raftchaos.core.fsm.progress`). The modes differ in which node gets
+a slot, and in which failures end the task. A mode's function returns the commands that are due, an empty list while the
+task waits, or None once the iteration is over.
 
-A planned run is an *offer*, which expires if no node requests it in time.
+A planned run is an *offer*, which expires if no node requests it in time. An *exploration* is a task that searches for
+weak spots; its state is in `Task.searched`.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ class PlanningRound:
 def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the next commands for a running task, or an empty list while it waits.
 
-    An iteration with a failure is the last one. So is a rollout stage that the service is not known to have survived.
+    No further iteration starts after a failure, or after a rollout stage that the service is not known to have
+    survived.
     """
     task = progress.task
     if task.orchestration.explore is not None:
@@ -115,7 +117,7 @@ def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> l
 
 
 def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
-    """Return whether the hold time has passed and the service is known to be healthy.
+    """Return whether the wait between rollout stages (the hold time) has passed and the service is known to be healthy.
 
     The hold time restarts after a pause, during which the service was not observed.
     """
@@ -239,9 +241,10 @@ def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
 def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
     """Return the time from which a step's delay counts when steps run concurrently.
 
-    Concurrent steps keep their relative offsets even if one of them was held up. Each run that started a step, or
-    resumed it after a pause, implies a common origin, and the latest origin counts. The result lies in the far future
-    while a step with a shorter delay has not been planned, or a paused run has not been resumed.
+    Concurrent steps keep their relative offsets even if one of them was held up. For each run that started a step or
+    resumed it after a pause, the origin is the run's planning time minus its intended offset. The latest of these
+    origins is returned. The result is `MAX_INT64`, which makes the step wait, while a step with a shorter delay has not
+    been planned or a paused run has not been resumed.
     """
     steps = progress.task.orchestration.steps
     origins_ms: list[int] = []
@@ -324,8 +327,9 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
 def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:
     """Return whether a step has to wait until the service is known to be healthy.
 
-    A concurrent step does not wait while a fault that it is meant to overlap is in effect, and a one-shot fault stays
-    in effect for some time. A step that continues on a replaced target does not wait for recovery either.
+    A concurrent step does not wait while another step's fault is in effect, because the two are meant to overlap. A
+    one-shot fault, such as a killed process, counts as in effect for `CONFIRMATION_SECONDS`. A step that continues on a
+    replaced target does not wait for recovery either.
     """
     task = progress.task
     steps = progress.task.orchestration.steps
@@ -416,9 +420,13 @@ def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_
 def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slot: str) -> str:
     """Choose the node for a step in leaderAssigned.
 
-    A run whose target was replaced stays on its node. Otherwise the choice avoids nodes that found no target, in this
-    or an earlier iteration, then avoids the node that just lost the run, and then prefers the fewest runs and the first
-    name. If no capable node is schedulable, one is chosen anyway, since it may return before the run is skipped.
+    A run whose target was replaced stays on its node. Otherwise the criteria are, in order:
+
+    1. Avoid nodes that had no target for the step, in this iteration or an earlier one.
+    2. Avoid the node on which the last attempt was lost.
+    3. Prefer the node with the fewest runs, and then the first by name.
+
+    If no capable node is schedulable, one is chosen anyway, since it may return before the run is skipped.
     """
     task = progress.task
     nodes = round_.state.nodes

@@ -1,8 +1,11 @@
 """The planner: decides which commands the leader proposes next for every task.
 
 `plan` is a pure function of the state, the time and the evaluation of the services, so a new leader continues where the
-old one stopped. It may be called any number of times, because `apply` refuses what has already been done. It iterates
-in sorted order, so equal states give equal plans.
+old one stopped. `plan` may be called any number of times, because the state machine refuses commands that have already
+been applied. It iterates in sorted order, so equal states give equal plans.
+
+A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. An
+*exploration* is a task that searches for weak spots.
 """
 
 from __future__ import annotations
@@ -31,10 +34,10 @@ _EMPTY_EVALUATOR = Evaluator()
 
 
 def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR) -> list[Command]:
-    """Return the commands that are due, in the order in which to propose them, with the state's term.
+    """Return the commands that are due, in the order in which to propose them. Each carries the state's term.
 
     Args:
-        now_ms: The leader's log time.
+        now_ms: The leader's time on the clock of the replicated log.
         evaluator: The leader's evaluation of the tasks' services.
     """
     runs_by_task: dict[str, list[Run]] = {}
@@ -145,8 +148,8 @@ def _has_pending_concurrent_steps(progress: Progress) -> bool:
 def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     """Return whether a node has reported a run as halted while the halt itself has not reached the log.
 
-    A node obeys a halt before it is logged, so its report may arrive first. The planner waits briefly, so that the task
-    ends as halted.
+    A node obeys a halt before the halt is logged, so the node's report may arrive first. The planner waits briefly, so
+    that the task ends as halted.
     """
     since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
     return any(

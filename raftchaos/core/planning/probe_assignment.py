@@ -39,9 +39,9 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
     """Return the sorted names of the nodes that currently run a probe or send a load.
 
     Failed nodes and nodes of another environment are never assigned, so the next node takes over from a failed one. If
-    a single node is needed, one that is not a target is preferred, because faults on its own machine would distort the
-    results. The node that led when the task was submitted comes last among equals, so that the service is still
-    observed if the leader is lost.
+    a single node is needed, a node that is not a target is preferred, because faults on the probing machine would
+    distort the results. As a tie breaker, the node that was the leader at submission is avoided, so that the service is
+    still observed if the leader is lost.
 
     Args:
         placement: Where the probe or load is configured to run.

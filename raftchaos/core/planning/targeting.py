@@ -70,7 +70,7 @@ def sort_by_hash(seed: int, names: list[str]) -> list[str]:
 def assign_rollout_stages(
     nodes: Mapping[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> dict[str, int]:
-    """Return the rollout stage, from 1, in which each node first takes part, or {} without a rollout.
+    """Return the rollout stage (starting at 1) in which each node first takes part, or {} without a rollout.
 
     Nodes that are in no stage are left out, and stages that add no node are not counted.
     """
@@ -87,7 +87,7 @@ def assign_rollout_stages(
     return dict(sorted(stage_by_node.items()))
 
 
-def max_nodes(rule: SafetyLimits, active: int) -> int:
+def max_nodes(rule: SafetyLimits, active_nodes: int) -> int:
     """Return how many nodes may have faults at once, which is `limits.MAX_NODES` if there is no limit.
 
     A percentage refers to the active nodes and is rounded down, to at least one.
@@ -96,7 +96,7 @@ def max_nodes(rule: SafetyLimits, active: int) -> int:
     if rule.max_nodes is not None:
         limit = min(limit, rule.max_nodes)
     if rule.max_percent is not None:
-        limit = min(limit, max(1, active * rule.max_percent // 100))
+        limit = min(limit, max(1, active_nodes * rule.max_percent // 100))
     return limit
 
 

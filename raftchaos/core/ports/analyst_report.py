@@ -1,4 +1,7 @@
-"""The report that the analyst process sends every second, for metrics, health scores and status displays."""
+"""The report that the analyst sends every second, for metrics, health scores and status displays.
+
+The *analyst* is the child process that detects anomalies (*incidents*) and makes short-term forecasts (*insights*).
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,12 @@ of the candidate models could not be fitted and was skipped.
 
 
 class LatestComponents(Record, frozen=True):
-    """The newest step of a decomposition: observed = trend + seasonal + remainder."""
+    """The latest point of a time series decomposition: observed = trend + seasonal + remainder."""
 
     observed: float
     trend: float
     seasonal: float
-    """The sum of all seasons."""
+    """The sum of all seasonal components."""
     remainder: float
 
 
@@ -57,7 +60,7 @@ class AnalystReport(Record, frozen=True, tag=True):
     forecast_error: float = math.nan
     """The median error ratio of the newest insights whose outcome is known."""
     forecast_coverage: float = math.nan
-    """The fraction of insights with a known outcome whose interval contained it."""
+    """Among the insights with a known outcome, the fraction whose prediction interval contained the outcome."""
     due_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest insight whose outcome is known, by metric."""
     pending_insights: dict[str, Insight] = field(default_factory=dict)
@@ -69,4 +72,4 @@ class AnalystReport(Record, frozen=True, tag=True):
     dropped_events: dict[str, int] = field(default_factory=dict)
     """The number of dropped events, by reason."""
     detection_delays: list[int] = field(default_factory=list)
-    """A packed `LogHistogram` of the milliseconds from the start of a fault to the incident that it explains."""
+    """A packed `LogHistogram` of the milliseconds from the start of a fault to the incident that the fault caused."""

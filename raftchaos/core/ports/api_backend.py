@@ -37,7 +37,10 @@ _MAX_DIGITS = 19
 
 @dataclass(frozen=True, order=True, slots=True)
 class EventId:
-    """The position of an event. It is the same on all peers, so a stream can resume at another peer."""
+    """The position of an event: the log index of its command, and its number among that command's events.
+
+    The position is the same on all peers, so a stream can resume at another peer.
+    """
 
     index: int
     number: int
@@ -58,15 +61,16 @@ class EventId:
                 return cls(int(index), LAST_EVENT_NUMBER)
             if number.isascii() and number.isdigit() and len(number) <= _MAX_DIGITS:
                 return cls(int(index), int(number))
-        raise UsageError(f"found the event id {text[:60]!r}, expected INDEX-NUMBER such as 120-0, or an index")
+        raise UsageError(f"invalid event id {text[:60]!r}: expected INDEX-NUMBER, such as 120-0, or an index")
 
 
 @dataclass(frozen=True, slots=True)
 class EventGap:
     """A marker for missing events in a stream, which the peer has dropped or never saw.
 
-    A reader that needs them has to read the tasks again. `after` is the last position that the reader had. `before` is
-    the position of its next event, or the newest position that the peer knows.
+    A reader that needs the missing information has to fetch the tasks again. `after` is the position of the last event
+    that the reader got. `before` is the position of the next event in the stream, or the newest position that the peer
+    knows.
     """
 
     after: EventId
@@ -75,7 +79,7 @@ class EventGap:
 
 @dataclass(frozen=True, slots=True)
 class DriftReport:
-    """The result of comparing this peer's active faults with its undo journal, for its metrics."""
+    """The result of comparing this peer's active faults with its undo journal (the record of how to revert each)."""
 
     observed: tuple[ObservedFault, ...] = ()
     mismatches: tuple[str, ...] = ()
@@ -86,7 +90,7 @@ class DriftReport:
 
 @dataclass(frozen=True, slots=True)
 class ProxyRecord:
-    """A proxy of this node. `stats` counts since the data plane started, and is None while it is down."""
+    """A proxy of this node. `stats` counts since the proxy process started, and is None while it is down."""
 
     name: str
     listen: str
@@ -99,14 +103,16 @@ class ProxyRecord:
     own_certificate: str = ""
     """The certificate that the peer generated for `auto`, in PEM format."""
     called: str = ""
-    """The proxy's name in the toxiproxy API, or empty if it was neither created nor changed there."""
+    """The proxy's name in the toxiproxy API, or empty if the proxy was neither created nor changed through that API."""
     cluster: str = ""
-    """The ports (`HOST:FIRST-LAST`) for servers that the upstream announces, or empty if addresses are not rewritten.
-    """
+    """For a clustered upstream, the port range (`HOST:FIRST-LAST`) for the proxies of its servers. Otherwise empty."""
     part_of: str = ""
-    """The proxy whose `cluster` range contains this one's port. `upstream` is empty until a server is assigned."""
+    """For the proxy of one server of a clustered upstream, the name of the proxy whose `cluster` range it belongs to.
+
+    Such a proxy's `upstream` is empty until a server is assigned to it.
+    """
     problems: tuple[str, ...] = ()
-    """The reasons why clients may bypass the proxies of the cluster."""
+    """The reasons why clients of a clustered upstream may bypass the proxies."""
 
     @property
     def sees_decrypted_traffic(self) -> bool:
@@ -131,7 +137,7 @@ class PeerHealth:
     live: bool
     """False if only a restart can help, in which case /healthz returns 503."""
     ready: bool
-    """Whether the peer has caught up since its start, knows a leader, and has registered its incarnation."""
+    """Whether the peer has caught up with the log, knows a leader, and has registered itself since it started."""
     reasons: tuple[str, ...] = ()
     """The reasons why the peer is not live, not ready or not healthy, for users to read."""
 
@@ -170,7 +176,7 @@ class AccessServices(Protocol):
         ...
 
     async def create_join_token(self, seconds: float, single: bool) -> IssuedToken:
-        """Issue a join token, for one peer if `single` and otherwise for any number."""
+        """Issue a join token. It admits one peer if `single` is true, and any number of peers otherwise."""
         ...
 
     async def revoke_token(self, token: str) -> str:
@@ -196,7 +202,10 @@ class AnalystServices(Protocol):
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
 
-        The analyst's own refusals are raised as well.
+        If the analyst rejects the query, its error is raised here.
+
+        Args:
+            what: The kind of query.
 
         Raises:
             AnalystUnavailable: If the analyst is unavailable.
@@ -221,9 +230,9 @@ class OtherPeers(Protocol):
         ...
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
-        """Forward a request to a node's peer, and return its JSON response.
+        """Forward a request to a node's peer, and return the JSON response.
 
-        The other peer sees this peer as the caller, and its refusals are raised here.
+        The other peer sees this peer as the caller. If it rejects the request, its error is raised here.
 
         Args:
             target: The request's path and query string.
@@ -387,7 +396,7 @@ class PeerServices(Protocol):
         ...
 
     async def execute(self, command: Command) -> ProposalResult:
-        """Replicate a command on behalf of the current caller. This serves all writes without a method of their own."""
+        """Replicate a command on behalf of the current caller. Use this for writes that have no dedicated method."""
         ...
 
     # Tasks
@@ -401,13 +410,13 @@ class PeerServices(Protocol):
         ...
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
-        """Ask every target whether it can run its steps, and return their dry-run details.
+        """Ask every target node whether it can run its steps, and return the nodes' dry-run details.
 
         The call changes nothing, and does not wait for nodes that are known to be down. An existing task is not checked
         again.
 
         Raises:
-            Refused: If a target lacks something, or is active but does not answer.
+            Refused: If a target cannot run its steps, or is active but does not answer.
         """
         ...
 

@@ -3,6 +3,10 @@
 The components (api, agent, telemetry, faults, proxy, consensus) never import one another. Each depends on the protocols
 defined here instead. The replicated log and the data plane's control interface have in-memory fakes in
 `tests/support/fakes`, which pass the same conformance suites as the real implementations.
+
+The *data plane* is the process that runs the proxies. A *lease* is the time until which faults may stay active. The
+*undo journal* is the file that records how to revert each fault, and the *reaper* is the watchdog process that reverts
+all faults if the main process dies or the lease expires. A *run* is one step of a task on this node.
 """
 
 from __future__ import annotations
@@ -33,7 +37,8 @@ class CommittedEntry(NamedTuple):
     wall_ms: int
     """The time at which the leader appended the entry, in milliseconds since the Unix epoch.
 
-    It may step backward. While a task is unfinished, the state machine then uses the previous entry's time.
+    The time may be earlier than the previous entry's. In that case the state machine uses the previous entry's time,
+    unless all tasks have finished.
     """
     command: bytes
     """The command, as encoded by `raftchaos.core.fsm.commands.encode`."""
@@ -92,7 +97,7 @@ class ReplicaStatus(Struct, frozen=True):
 
 
 def needs_new_cluster(voter_count: int, recovering_count: int) -> bool:
-    """Return whether so many voters were restored from backups that the others can never elect a leader."""
+    """Return whether so many voters were restored from backups that the remaining voters are not a majority."""
     majority = voter_count // 2 + 1
     return recovering_count > 0 and voter_count - recovering_count < majority
 
@@ -190,7 +195,7 @@ class ReplicatedLog(Protocol):
         ...
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or observer. Only the leader may call this; if it removes itself, it hands over."""
+        """Remove a voter or observer. Only the leader may call this. If it removes itself, it transfers leadership."""
         ...
 
     def replication_lag(self) -> dict[str, int]:
@@ -279,9 +284,9 @@ class ProxyControl(Protocol):
         ...
 
     async def effects(self) -> dict[str, dict[str, int]]:
-        """Return the effect counters of all active faults, and of reverted ones until `forget`, by key.
+        """Return the effect counters of all active faults, and of reverted ones until `forget` is called, by key.
 
-        The counter `touched` shows whether a fault had any effect.
+        The counter `touched` is the number of requests or connections that a fault affected.
         """
         ...
 
@@ -298,10 +303,11 @@ class ProxyControl(Protocol):
         ...
 
     async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Send an assignment to the `explore` faults keyed `<key_prefix>@<proxy>`, and collect their trial report.
+        """Send new trials (`deal`) to the `explore` faults keyed `<key_prefix>@<proxy>`, and collect their report.
 
-        The assignment replaces the previous one. With None, the previous one stays until it expires. The report covers
-        the time since the last call, and is empty if there are no such faults.
+        A trial is one request with a chosen set of faults. The assignment replaces the previous one. With None, the
+        previous one stays until it expires. The report covers the time since the last call, and is empty if there are
+        no such faults.
 
         Raises:
             ProxyUnavailable: The assignment may or may not have arrived, and the report may be lost.
@@ -348,13 +354,14 @@ class RevertResult:
     ok: bool
     """Whether all faults are reverted and the undo journal records that."""
     effects: tuple[dict[str, int], ...]
-    """The effect counters of each fault, in the step's order. Each includes `touched`."""
+    """The effect counters of each fault, in the step's order. Each includes `touched`, the number of things affected.
+    """
     error: str = ""
     """The reason why some faults are not reverted."""
 
 
 DryRunDetails = Sequence[Mapping[str, str]]
-"""For each step of an experiment, a description by node of effects that the document does not spell out."""
+"""For each step of an experiment, each node's description of the effects that the experiment leaves implicit."""
 
 
 class RunExecutor(Protocol):
@@ -371,7 +378,9 @@ class RunExecutor(Protocol):
 
     @property
     def clean(self) -> bool:
-        """Whether the faults of earlier incarnations are reverted, so that the peer may register and inject."""
+        """Whether the faults from before the peer's last restart are reverted, so that the peer may register and
+        inject.
+        """
         ...
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
@@ -424,9 +433,10 @@ class RunExecutor(Protocol):
         ...
 
     def one_shot_outcomes(self) -> dict[str, bool]:
-        """Return, for each one-shot run in the undo journal, whether it is known to have taken effect.
+        """Return, for each one-shot run (such as a kill) in the undo journal, whether it is known to have taken effect.
 
-        False means that it may have: the peer exited between performing the action and recording it.
+        False means that the outcome is unknown: the peer may have exited between performing the action and recording
+        it.
         """
         ...
 

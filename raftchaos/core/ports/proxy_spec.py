@@ -1,6 +1,7 @@
-"""The specifications of proxies and faults that the main process sends to the data plane.
+"""The specifications of proxies and faults that the main process sends to the data plane (the proxy process).
 
-They are validated when they are decoded, so the receiver does not have to check them.
+They are validated when they are decoded, so the receiver does not have to check them. Each fault is covered by a
+*lease*: a deadline at which the fault is reverted unless the lease is renewed.
 """
 
 from __future__ import annotations
@@ -104,11 +105,15 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     cluster: ClusterSpec | None = None
     """The proxied cluster that this proxy belongs to."""
     number: int = 0
-    """The proxy's position in the cluster's port range, from 1, which selects its server. With 0 it uses `upstream`."""
+    """The proxy's position in the cluster's port range, starting at 1, which selects the server to forward to.
+
+    A proxy with the number 0 forwards to `upstream`.
+    """
     calls_of: str = ""
     """For a transparent proxy that intercepts all of a pod's connections to one port, a name for that pod and port.
 
-    Among the proxies with the same value, a connection goes to the one whose service the client names.
+    Proxies with the same value form a group. A connection goes to the proxy in the group whose service the client asks
+    for.
     """
 
     def __post_init__(self) -> None:
@@ -117,7 +122,9 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
 
     @property
     def detects_pinning(self) -> bool:
-        """Whether the proxy identifies clients that reject its certificate, so that it can relay them undecrypted."""
+        """Whether the proxy detects clients that reject its certificate, and relays their traffic without decrypting
+        it.
+        """
         return bool(parse_service(self.upstream)[2] and self.certificate and not self.tls)
 
 
@@ -136,7 +143,7 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     lease_end: BootTime
     """The expiry time of the lease when this specification was made."""
     began: BootTime = 0.0
-    """The time of the first injection, or 0 for now. It keeps a pulse in phase across restarts of the data plane."""
+    """The time of the first injection, or 0 for now. It keeps on/off cycles in phase if the data plane restarts."""
     lease: LeaseName = NODE_LEASE
     """The lease that covers the fault."""
     spares: tuple[KubeletProbe, ...] = ()

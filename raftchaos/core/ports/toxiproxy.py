@@ -1,8 +1,8 @@
 """The interfaces through which the toxiproxy-compatible API manages a node's proxies and their faults.
 
 A fault that is injected through this API is *unmanaged*: it belongs to no task or run. It is recorded in the undo
-journal, and ends when the caller removes it, on a halt, or when the peer's main process exits. All methods are called
-from the event loop's thread, one change at a time.
+journal, like any other fault, and ends when the caller removes it, on a halt (emergency stop), or when the peer's main
+process exits. All methods are called from the event loop's thread, one change at a time.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class ToxiproxyBackend(Protocol):
         """Start a proxy.
 
         Args:
-            called: The caller's name for the proxy.
+            called: The proxy's name in the toxiproxy API.
             keep: Whether to write the proxy to disk now. Otherwise it survives a restart only after `persist`.
 
         Raises:

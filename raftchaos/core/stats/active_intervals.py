@@ -17,11 +17,11 @@ Interval = tuple[int, int]
 def merge_intervals(intervals: Iterable[Interval]) -> tuple[Interval, ...]:
     """Merge intervals that overlap or touch, and return them in ascending order."""
     merged: list[Interval] = []
-    for on_ms, off_ms in sorted(intervals):
-        if merged and on_ms <= merged[-1][1]:
-            merged[-1] = merged[-1][0], max(off_ms, merged[-1][1])
+    for active_from_ms, active_until_ms in sorted(intervals):
+        if merged and active_from_ms <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(active_until_ms, merged[-1][1])
         else:
-            merged.append((on_ms, off_ms))
+            merged.append((active_from_ms, active_until_ms))
     return tuple(merged)
 
 

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
 MAX_GAP_SECONDS: Final = 120.0
-"""An anomaly that starts at most this long after one on another node ended is the same incident."""
+"""Two anomalies on different nodes are one incident if the second starts at most this long after the first ended."""
 
 
 def merge_anomalies(anomalies_by_node: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
     """Merge the anomalies of all nodes. The result lists unexpected ones first, then the most severe.
 
     Anomalies with the same type, metric and service are merged if they overlap in time or are at most two minutes
-    apart. In a merged anomaly, `nodes` lists the nodes in the order in which it started there, and `node` is where it
-    is most severe. The evidence and actions come from that node.
+    apart. In a merged anomaly, `nodes` lists the affected nodes by start time, and `node` is the one with the highest
+    severity. The evidence and the recommended actions come from that node.
 
     An anomaly that a fault explains is never merged with one that no fault explains, because a fault that reaches
     further than intended is exactly what users are looking for. Cascading failures are merged only if their paths are

@@ -18,10 +18,12 @@ class Meter:
         """Record that this peer applied the failure of a step."""
 
     def fault_injected(self, fault: str) -> None:
-        """Record that a fault of this type was injected here for the first time since it was granted."""
+        """Record the first injection of a run's fault on this node. `fault` is the fault's type."""
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Record how many requests, connections, packets or processes an ended fault affected here."""
+        """Record in `touched` how many requests, connections, packets or processes an ended fault affected on this
+        node.
+        """
 
     def revert_failed(self, fault: str) -> None:
         """Record a failed attempt to revert a fault of this type here. The revert will be retried."""
@@ -42,10 +44,10 @@ class Meter:
         """Record how late Raft's timer fired."""
 
     def task_ended(self, mode: str, seconds: float) -> None:
-        """Record the time from a task's submission to its end, when this peer applies the end."""
+        """Record the time from a task's submission to its end. Called when this peer applies the ending command."""
 
     def step_ended(self, result: str, seconds: float) -> None:
-        """Record the time from a step's planning to its end, when this peer applies the end."""
+        """Record the time from a step's planning to its end. Called when this peer applies the ending command."""
 
     def event(self, event_type: str) -> None:
         """Record that an event (`EventType`) was applied. Replayed events are not recorded."""

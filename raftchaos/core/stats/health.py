@@ -41,8 +41,7 @@ MAX_SCORE_HUNDREDTHS: Final = 100 * 100
 
 
 SERVICE_COMPONENTS: Final = ("availability", "errors", "latency")
-"""The components that show whether a service answers. If all are unknown, so is the score, however idle the machine is.
-"""
+"""The components that show whether a service answers. If all of them are unknown, the score is unknown too."""
 TOTAL: Final = "total"
 """The pseudo-component that stands for the overall score."""
 
@@ -69,7 +68,7 @@ class ComponentScale:
         return 100.0 * min(1.0, max(0.0, (self.bad - value) / (self.bad - self.good)))
 
     def loss(self, value: float, weight: float) -> float:
-        """Return the points (0 to 100) that a measurement costs the score, given its share `weight` of all weights."""
+        """Return how many points (0 to 100) a measurement subtracts from the score. `weight` is a share from 0 to 1."""
         fatal_fraction = (
             0.0 if math.isinf(self.fatal) else min(1.0, max(0.0, (value - self.bad) / (self.fatal - self.bad)))
         )
@@ -80,15 +79,13 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
     "availability": ComponentScale(
         30, 1.0, 0.95, "share of requests that got a complete response, whatever its status", 0.0
     ),
-    "errors": ComponentScale(25, 0.001, 0.10, "share of requests that failed: with an error, or unanswered", 1.0),
+    "errors": ComponentScale(25, 0.001, 0.10, "share of requests that got an error or no response", 1.0),
     "latency": ComponentScale(15, 1.2, 5.0, "95th percentile of latency as a multiple of the usual one"),
-    "waiting": ComponentScale(
-        10, 5.0, 30.0, "seconds for which the oldest open request, or every request, has had no response"
-    ),
-    "saturation": ComponentScale(10, 0.70, 1.0, "highest use of processor, memory and disk, as a share"),
+    "waiting": ComponentScale(10, 5.0, 30.0, "age in seconds of the oldest open request, or time without any response"),
+    "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory and disk, as a share"),
     "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
     "revert": ComponentScale(
-        5, 0.0, 1.0, "share of the faults ended in the last hour that could not be reverted at first, or at all"
+        5, 0.0, 1.0, "share of the faults that ended in the last hour whose first revert attempt failed"
     ),
 }
 """The scale of each component, by name. The weights add up to 100."""
@@ -206,8 +203,8 @@ class HealthTracker:
     def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
         """Return the health over all retained spans, or None if nothing is known.
 
-        If no request has succeeded in the last two or more spans with requests, only those spans count, because earlier
-        successes are out of date.
+        If all requests have failed in the last two or more spans that had requests, only those spans count, because
+        earlier successes are out of date.
         """
         failing = self._trailing_spans(lambda span: span.requests == span.errors)
         spans = failing if sum(span.has_requests for span in failing) > 1 else self._closed
@@ -222,7 +219,7 @@ class HealthTracker:
     def _trailing_spans(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
         """Return the latest consecutive spans that satisfy `predicate`, newest first.
 
-        Spans without requests are trimmed from the old end.
+        If the oldest of these spans have no requests, they are omitted.
         """
         spans = list(takewhile(predicate, reversed(self._closed)))
         while spans and not spans[-1].has_requests:

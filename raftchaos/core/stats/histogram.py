@@ -43,7 +43,7 @@ class FixedBucketHistogram:
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """Record an observation. A negative one, which two readings of a clock can produce, counts as 0."""
+        """Record an observation. A negative value, which subtracting two clock readings can produce, counts as 0."""
         value = max(value, 0.0)
         self._counts[bisect_left(self.bounds, value)] += 1
         self.total += value
@@ -114,7 +114,7 @@ class LogHistogram:
             bucket += index_delta
             counts[bucket] = counts.get(bucket, 0) + count
         if bucket >= BUCKET_COUNT:
-            raise UsageError(f"found bucket {bucket} of a histogram, expected numbers below {BUCKET_COUNT}")
+            raise UsageError(f"histogram bucket {bucket} is out of range: indexes must be below {BUCKET_COUNT}")
 
     @property
     def count(self) -> int:
@@ -164,16 +164,16 @@ class LogHistogram:
     def unpack(cls, data: Any) -> Self:
         """Rebuild a histogram from the packed form that another process sent. Raises UsageError if it is invalid."""
         if not isinstance(data, list) or len(data) % 2 or len(data) > 2 * BUCKET_COUNT:
-            raise UsageError(f"found no histogram, expected a list of at most {2 * BUCKET_COUNT} numbers, in pairs")
+            raise UsageError(f"invalid histogram: expected a list of at most {2 * BUCKET_COUNT} numbers, in pairs")
         if not all(type(number) is int and 0 <= number <= MAX_COUNT for number in data):
-            raise UsageError(f"found a histogram with other than whole numbers from 0 to {MAX_COUNT}")
+            raise UsageError(f"invalid histogram: all numbers must be integers from 0 to {MAX_COUNT}")
         histogram = cls()
         bucket = 0
-        for position in range(0, len(data), 2):
-            bucket += data[position]
+        for offset in range(0, len(data), 2):
+            bucket += data[offset]
             if bucket >= BUCKET_COUNT or bucket in histogram.counts:
                 raise UsageError(
-                    f"found bucket {bucket} twice or too high, expected rising numbers below {BUCKET_COUNT}"
+                    f"histogram bucket {bucket} is invalid: indexes must increase and be below {BUCKET_COUNT}"
                 )
-            histogram.counts[bucket] = data[position + 1]
+            histogram.counts[bucket] = data[offset + 1]
         return histogram

@@ -45,8 +45,8 @@ Operations = Annotated[list[Operation], Meta(max_length=limits.MAX_OPERATION_NAM
 def merge_operations(*sources: Iterable[Operation]) -> list[Operation]:
     """Add up the operations that have the same proxy and name, without modifying the inputs.
 
-    The first `limits.MAX_OPERATION_NAMES` names stay distinct, and later ones are counted as OTHER_OPERATIONS. A
-    running total therefore keeps its names if it is passed first.
+    The first `limits.MAX_OPERATION_NAMES` names stay distinct, and later ones are counted as OTHER_OPERATIONS. Pass a
+    running total as the first source, so that its names stay distinct.
     """
     sums: dict[tuple[str, str], Operation] = {}
     overflow_key = OTHER_OPERATIONS, OTHER_OPERATIONS

@@ -40,7 +40,11 @@ def _phase_at(at_ms: int, fault_intervals: Sequence[Interval]) -> int | None:
         return _BEFORE
     if at_ms >= fault_intervals[-1][1]:
         return _AFTER
-    return _DURING if any(on_ms <= at_ms < off_ms for on_ms, off_ms in fault_intervals) else None
+    return (
+        _DURING
+        if any(active_from_ms <= at_ms < active_until_ms for active_from_ms, active_until_ms in fault_intervals)
+        else None
+    )
 
 
 def _percentiles(sorted_latencies: Sequence[int]) -> ResponseTimePercentiles | None:

@@ -1,9 +1,9 @@
 """Traffic buckets: the events of one time interval, aggregated into counts and latency histograms.
 
 An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by *dimension*
-(type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane produces one bucket per
-second, the main process forwards its bytes unchanged, and the analyst adds the buckets up. Recordings are also
-exchanged between peers as buckets.
+(type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane (the proxy process)
+produces one bucket per second, the main process forwards its bytes unchanged, and the analyst process adds the buckets
+up. Recordings are also exchanged between peers as buckets. A *load* is synthetic traffic that raftchaos sends.
 
 `BucketClock` converts the timestamps of another process's buckets to the clock of the replicated log.
 """
@@ -44,11 +44,12 @@ LOAD: Final = "load"
 endpoint is "load <name>".
 """
 SAMPLED: Final = "sampled"
-"""The group of requests that a fault's sampling selected."""
+"""The group of requests that were selected by a fault that applies to only a sample of the requests."""
 CONTROL: Final = "control"
-"""The group of requests that a fault's sampling left out."""
+"""The group of requests that such a fault did not select."""
 RATE_LIMITED: Final = "rate_limited"
 SHAPED: Final = "shaped"
+"""The event type for traffic that a fault delayed or throttled."""
 HUNG_AFTER_SECONDS: Final = 1.0
 """A request that has waited this long suggests that the service hangs."""
 _MAX_TIMESTAMP: Final = 2**35  # Seconds since the epoch, in the year 3058.
@@ -65,7 +66,7 @@ PROXY_BUCKET_LAG_MS: Final = 2_000
 LOAD_BUCKET_LAG_MS: Final = 1_000
 """The same delay for the buckets of a load."""
 _MAX_OFFSET_JITTER_MS: Final = 3_000
-"""A larger change in the offset between the two clocks means that one of them was set."""
+"""If the offset between the two clocks changes by more than this, one of the clocks is assumed to have been set."""
 _NEGLIGIBLE_OFFSET_MS: Final = 1_500
 """A smaller offset counts as zero, since the two clocks nearly always agree."""
 
@@ -132,8 +133,8 @@ class RequestGroup(NamedTuple):
 Arrivals = Annotated[dict[_Name, tuple[_Count, _Count]], Meta(max_length=limits.MAX_PROXIES)]
 """The number of HTTP requests and of connections that clients started, by proxy.
 
-Clients that only sent data on existing connections count as one. A proxy that refuses connections is omitted, because
-attempts to connect to it cannot be observed.
+If clients only sent data on existing connections, that activity is counted as 1. A proxy that refuses connections is
+omitted, because attempts to connect to it cannot be observed.
 """
 
 
@@ -161,9 +162,7 @@ class TrafficBucket(Struct):
     open_connections: _Count = 0
     """The number of client connections that stayed open throughout the bucket, mostly those of connection pools."""
     operations: Operations = field(default_factory=list)
-    """Statistics of commands and queries, by proxy and name. They add no events, since their exchanges already count as
-    requests.
-    """
+    """Statistics of database and broker commands, by proxy and name. They are already counted as request events."""
 
     @property
     def events(self) -> int:
@@ -184,7 +183,7 @@ class TrafficBucket(Struct):
         bucket = _decode(data, cls)
         for dimension, counts in bucket.counts.items():
             if len(counts) > DIMENSIONS.get(dimension, -1) + 1:
-                raise UsageError(f"found {len(counts)} counts by {dimension!r:.40}, which are too many for a cell")
+                raise UsageError(f"the traffic bucket has too many names ({len(counts)}) for {dimension!r:.40}")
             _validate_counts(counts)
         for totals_by_name in (bucket.groups, bucket.proxies):
             _validate_counts({name: entry[:2] for name, entry in totals_by_name.items()})
@@ -257,17 +256,19 @@ def decode_start_time(data: bytes) -> int:
 
 def _decode(data: bytes | Raw, target_type: type[T]) -> T:
     if len(memoryview(data)) > limits.MAX_BUCKET_BYTES:
-        raise UsageError(f"found a cell of {len(memoryview(data))} bytes, expected at most {limits.MAX_BUCKET_BYTES}")
+        raise UsageError(
+            f"the traffic bucket has {len(memoryview(data))} bytes, but the limit is {limits.MAX_BUCKET_BYTES}"
+        )
     try:
         return msgspec.msgpack.decode(data, type=target_type, dec_hook=LogHistogram.decode_hook)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise UsageError(f"not a valid cell: {error}") from None
+        raise UsageError(f"not a valid traffic bucket: {error}") from None
 
 
 def _validate_counts(counts: EventCounts) -> None:
     for name, (events, errors) in counts.items():
         if errors > events:
-            raise UsageError(f"found {errors} errors of {events} events for {name!r}, expected no more errors")
+            raise UsageError(f"{name!r} has more errors ({errors}) than events ({events})")
 
 
 class BucketClock:

@@ -31,7 +31,10 @@ class TrafficTotals(Struct):
     protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
     """The number of requests for HTTP, and of connections for every other protocol."""
     affected: dict[str, int] = field(default_factory=dict)
-    """The HTTP requests that a fault affected, for up to `limits.MAX_ENDPOINT_SERIES` endpoints plus OTHER."""
+    """The number of HTTP requests that a fault affected, by endpoint.
+
+    Endpoints beyond `limits.MAX_ENDPOINT_SERIES` are counted together as "other".
+    """
     rate_limited: int = 0
     oldest: float = 0.0
     """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""

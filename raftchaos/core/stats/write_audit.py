@@ -1,7 +1,7 @@
 """The data of a write audit, which checks that a service does not lose, duplicate or reorder confirmed writes.
 
-A load writes numbered records, and notes in a `WriteLog` when each was sent and confirmed. After the faults, the log is
-compared with the numbers that the store contains. This module performs no I/O.
+A *load* (synthetic traffic) writes numbered records, and notes in a `WriteLog` when each was sent and confirmed. After
+the faults, the log is compared with the numbers in the service's store. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ class WriteAuditRequest(Record, frozen=True):
     """The instruction for a node to audit the writes of a load."""
 
     sends: LoadParameters
+    """The requests that the load sends."""
     senders: Count
     """The number of nodes that share the load."""
     is_due: bool
@@ -53,7 +54,7 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
     doubled: WriteSummary
     """The writes that are stored more than once."""
     out_of_order: WriteSummary
-    """The writes that are stored behind a write that was sent only after they had been confirmed."""
+    """The writes that are stored after a later write, one that was sent only after they had been confirmed."""
     unconfirmed: WriteSummary
     """The writes that failed but are stored nevertheless."""
 

@@ -97,7 +97,7 @@ def test_the_packed_form_holds_everything(counts: dict[int, int]) -> None:
     ],
 )
 def test_what_is_no_packed_form_is_refused(data: object) -> None:
-    with pytest.raises(UsageError, match="found"):
+    with pytest.raises(UsageError, match="histogram"):
         LogHistogram.unpack(data)
 
 

@@ -294,7 +294,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
 @settings(max_examples=200)
 @given(st.binary(max_size=200))
 def test_bytes_that_are_no_cell_are_told(data: bytes) -> None:
-    with pytest.raises(UsageError, match=r"found|not a valid cell"):
+    with pytest.raises(UsageError, match="traffic bucket"):
         TrafficBucket.decode(data)
 
 

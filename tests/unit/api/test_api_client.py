@@ -228,7 +228,7 @@ async def test_preview_changes_nothing(served: ServedPeers, document: Document) 
 async def test_who_submits_a_task_does_not_approve_it(served: ServedPeers, document: Document) -> None:
     spec = {**document["spec"], "safety": {"requireApproval": True}}
     assert (await served.client.submit({**document, "spec": spec}, task_id="t-1")).status == "awaitingApproval"
-    with pytest.raises(Refused, match="needs another person"):
+    with pytest.raises(Refused, match="needs approval from someone other than"):
         await served.client.approve("t-1")
 
 

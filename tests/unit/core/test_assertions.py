@@ -202,4 +202,7 @@ def test_an_assertion_about_a_proxy_that_nobody_has_is_refused() -> None:
     world = StateMachineDriver()
     late = orchestration("parallel", assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "wbe"),))
     refused = world.submit("t", late)
-    assert (refused["error"], refused["hint"]) == ("an assertion refers to wbe, which is not a proxy", "there are web")
+    assert (refused["error"], refused["hint"]) == (
+        "an assertion refers to wbe, which is not a proxy",
+        "known proxies: web",
+    )

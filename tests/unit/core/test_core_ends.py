@@ -95,10 +95,10 @@ def test_a_task_that_needs_approval_waits_for_another_person() -> None:
     world.answers["answers"] = PROBE_FAILED
     world.pass_time(60)
     for same in ("ada", "bob"):
-        assert_refused(world.do(c.ApproveTask("t"), by=same), "refused", "needs another person")
-    assert_refused(world.do(c.ApproveTask("t")), "refused", "needs another person")
-    assert_refused(world.do(c.PauseTask("t")), "refused", "waits for approval")
-    assert_refused(world.do(c.ResumeTask("t")), "refused", "waits for approval")
+        assert_refused(world.do(c.ApproveTask("t"), by=same), "refused", "needs approval from someone other than")
+    assert_refused(world.do(c.ApproveTask("t")), "refused", "needs approval from someone other than")
+    assert_refused(world.do(c.PauseTask("t")), "refused", "is waiting for approval")
+    assert_refused(world.do(c.ResumeTask("t")), "refused", "is waiting for approval")
     world.answers["answers"] = PROBE_PASSED
     assert world.do(c.ApproveTask("t"), by="grace")["status"] == "pending"
     assert world.do(c.ApproveTask("t"), by="grace")["existing"]

@@ -364,7 +364,7 @@ def test_the_invariants_see_what_must_not_be() -> None:
     assert {word for text in _broken(world, runs=two) for word in text.split()} >= {"sequential", "allows"}
     same = replace(run, id=run.id._replace(step=0, attempt=2))
     texts = _broken(world, runs={**state.runs, same.id: same})
-    assert any("proxy:web of n1 is under" in text for text in texts)
+    assert any("into proxy:web of n1" in text for text in texts)
     assert any("two open runs" in text for text in texts)
     assert any("not registered" in text for text in _broken(world, runs=_change(run, incarnation=9)))
     assert any("not a target" in text for text in _broken(world, runs=_change(run, node="ghost")))

@@ -134,7 +134,7 @@ def test_the_template_to_begin_with_fits_any_number_of_nodes(nodes: int) -> None
 
 def test_more_takers_than_nodes_are_refused() -> None:
     result = StateMachineDriver(2).submit("t", orchestration("peerToPeer", targets=TargetRule(count=3)))
-    assert_refused(result, "refused", "each step needs 3 nodes, only 2 match")
+    assert_refused(result, "refused", "each step needs 3 nodes, but only 2 match")
 
 
 def test_a_task_that_half_of_the_targets_can_do_is_refused_whole() -> None:

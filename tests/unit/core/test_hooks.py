@@ -87,7 +87,7 @@ def test_a_task_is_not_paused_while_it_waits_for_its_last_hooks() -> None:
     assert_refused(world.do(CallHooks(1, "t", HookAt.END)), "refused", "paused")
     world.must(ResumeTask("t"))
     world.pass_time(20)
-    assert_refused(world.do(PauseTask("t")), "refused", "only waits for its last hooks")
+    assert_refused(world.do(PauseTask("t")), "refused", "only waiting for its end hooks")
     world.must(HookCalled("t", 0, HookAt.END))
     assert world.finish("t", 1).verdict == "observed"
 

@@ -77,8 +77,8 @@ def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
     target_ends(world)
     world.pass_time(3)
     assert [line.split()[1] for line in world.timeline("planned")] == ["1/0/n1/1"]
-    assert_refused(world.do(ReplacePods(1, "t", [()], 0)), "refused", "has other steps")
-    assert_refused(world.do(ReplacePods(1, "t", [there.pods] * 2, 0)), "refused", "has other steps")
+    assert_refused(world.do(ReplacePods(1, "t", [()], 0)), "refused", "do not match its steps")
+    assert_refused(world.do(ReplacePods(1, "t", [there.pods] * 2, 0)), "refused", "do not match its steps")
     world.must(ReplacePods(1, "t", [there.pods], world.now_ms))
     assert world.finish("t").verdict == "observed"
     assert world.timeline("active", "succeeded") == [

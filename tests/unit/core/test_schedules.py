@@ -55,7 +55,7 @@ def test_whoever_saved_a_schedule_does_not_approve_its_tasks() -> None:
     careful = orchestration(require_approval=True)
     world.do(c.SaveSchedule(Schedule("test", careful, ScheduleTiming(cron="* * * * *"), next_ms=DUE)), by="ada")
     task = world.must(_fire(orchestration=careful))["task"]
-    assert_refused(world.do(c.ApproveTask(task), by="ada"), "refused", "needs another person")
+    assert_refused(world.do(c.ApproveTask(task), by="ada"), "refused", "needs approval from someone other than")
     assert world.do(c.ApproveTask(task), by="grace")["status"] == "pending"
 
 
