@@ -12,13 +12,13 @@ if TYPE_CHECKING:
 
 _MAX_PORT: Final = 65_535
 _MAX_CLUSTER_PORTS: Final = 64
-"""The size of the port range for the servers of one proxied cluster. Each port counts as a proxy."""
+"""The most ports for proxying one clustered service, such as Kafka. Each port counts as a proxy."""
 DEFAULT_API: Final = "127.0.0.1:7480"
 """The default address of a peer's API, for both the peer and its clients."""
 HTTPS: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 INSECURE: Final = "http://"
-"""The prefix of an address whose listener is trusted without TLS."""
+"""The prefix that explicitly selects plain HTTP, without TLS, for an address."""
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A host name or an IPv4 address. Underscores are allowed because Docker Compose uses them in service names."""
 _CLOUD_METADATA_ADDRESSES: Final = (
@@ -56,8 +56,8 @@ def parse_address(text: str, *, what: str = "an address", any_port: bool = False
 def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, bool]:
     """Parse `HOST:PORT` or `https://HOST[:PORT]` into the host, the port, and whether the service uses TLS.
 
-    The port of an HTTPS address defaults to 443. Raises UsageError, in whose message `what` names the purpose of the
-    address.
+    The port of an HTTPS address defaults to 443. An invalid address raises UsageError; `what` describes the address in
+    the error message.
     """
     if not text.startswith(HTTPS):
         return *parse_address(text, what=what), False
@@ -66,14 +66,14 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
         raise _invalid_address(
             f"{text[:200]!r} for {what}",
             f"{HTTPS}HOST[:PORT] without a path",
-            hint="leave the path in the client's settings, behind the address of the proxy",
+            hint="keep the path in the client's settings, and append it to the proxy's address there",
         )
     has_port = re.search(r":[0-9]+$", address) and not address.endswith("]")
     return *parse_address(address if has_port else f"{address}:443", what=what), True
 
 
 def parse_port_range(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
-    """Parse `HOST:FIRST-LAST`. Raises UsageError, in whose message `what` names the purpose of the ports."""
+    """Parse `HOST:FIRST-LAST`. Raises UsageError if it is invalid; `what` describes the ports in the message."""
     match = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
     if match is None or not _is_valid_port_range(int(match[2]), int(match[3])):
         raise _invalid_address(

@@ -1,8 +1,8 @@
 """The blocking HTTP client, built on the standard library alone.
 
 raftchaos has two HTTP clients, and both send each request exactly once. `http_client` is the asynchronous one, built on
-aiohttp. This one serves the code that cannot import aiohttp: the reaper, which depends on the standard library only,
-and the command line, whose start-up time aiohttp would double.
+aiohttp. This one serves the code that cannot import aiohttp: the reaper (the watchdog process that reverts faults),
+which depends on the standard library only, and the command line, whose start-up time aiohttp would double.
 
 Use `fetch` for a single request, and `BlockingConnection` to keep a connection open or to stream a response.
 """
@@ -41,7 +41,7 @@ class InvalidResponseError(OSError):
     """The response ended early or is not HTTP. The message never quotes the server's bytes."""
 
     def __init__(self) -> None:
-        super().__init__("its response was cut off, or is not HTTP")
+        super().__init__("the response was cut off, or is not HTTP")
 
 
 class EmptyResponseError(InvalidResponseError):
@@ -108,7 +108,7 @@ class BlockingConnection(http.client.HTTPConnection):
         self.handshake()
 
     def use_socket(self, sock: socket.socket) -> None:
-        """Take ownership of a socket. A caller that connects by itself calls this and `handshake`, not `connect`."""
+        """Take ownership of a socket. To supply your own socket, call this and `handshake` instead of `connect`."""
         self.sock = sock
         sock.settimeout(self.timeout)
         if sock.family != socket.AF_UNIX:
@@ -126,8 +126,8 @@ class BlockingConnection(http.client.HTTPConnection):
     ) -> http.client.HTTPResponse:
         """Send a request and return the response, of which only the status and the headers have been read."""
         self._is_between_requests = False
-        # A server may refuse a request and close before it has read all of it. Its response or TLS alert then explains
-        # more than the failed write. If it sent neither, reading fails too.
+        # A server may refuse a request and close the connection before reading the whole request. Its response or TLS
+        # alert is then more informative than the write error. If it sent neither, the read below fails too.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             self.request(method, target, body, {"User-Agent": "raftchaos", **headers})
         with _translate_protocol_errors():
@@ -156,7 +156,7 @@ class BlockingConnection(http.client.HTTPConnection):
         while chunk := self.read_chunk():
             body += chunk
             if len(body) > max_bytes:
-                raise ResponseTooLargeError(f"found a response of more than {max_bytes} bytes")
+                raise ResponseTooLargeError(f"the response is too large (more than {max_bytes} bytes)")
         return bytes(body)
 
     def is_reusable(self) -> bool:

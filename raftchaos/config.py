@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from raftchaos.model.schema.violations import Violation
 
 _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
-# Certificates are renewed after half of their lifetime, so a cluster can be down for three days.
+# Certificates are renewed after half of their lifetime, so they survive three days of cluster downtime.
 _DEFAULT_CERTIFICATE_SECONDS: Final = 7 * 24 * 3600.0
-# Clients accept the certificate of a removed node until it expires.
+# The lifetime is capped because clients accept a removed node's certificate until it expires.
 _MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
@@ -78,7 +78,7 @@ class PeerSettings:
     token_file: Path | None = None
     """The file that holds the join token, unless the token is in the environment."""
     tls_cert: Path | None = None
-    """The user's own certificate. It requires `tls_key` and `tls_ca`, and the cluster then creates no CA."""
+    """A user-supplied certificate, which requires `tls_key` and `tls_ca`. If set, the cluster creates no CA."""
     tls_key: Path | None = None
     tls_ca: Path | None = None
     certificate_seconds: float = _DEFAULT_CERTIFICATE_SECONDS
@@ -90,7 +90,7 @@ class PeerSettings:
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
-    """The directory of probe secrets. Its subdirectory for a host holds the secrets that may be sent to that host."""
+    """The directory of probe secrets, with one subdirectory per host for the secrets that may be sent there."""
     probe_link_local: bool = False
     """Whether probes may connect to link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
@@ -99,7 +99,7 @@ class PeerSettings:
 
     @property
     def own_ports(self) -> frozenset[int]:
-        """The ports on which the peer itself listens. It never connects to them on behalf of a caller."""
+        """The peer's own listening ports, to which it never connects on behalf of an API caller."""
         addresses = (self.listen, self.raft_listen, self.toxiproxy_listen)
         return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
@@ -142,7 +142,7 @@ def _check_settings(settings: PeerSettings) -> None:
     listen = parse_address(settings.listen, what="--listen")
     raft = parse_address(settings.raft_listen, what="--raft-listen")
     if listen == raft:
-        raise UsageError(f"--listen and --raft-listen are both {settings.listen}, expected two ports")
+        raise UsageError(f"--listen and --raft-listen are both {settings.listen}, but they need different ports")
     if settings.environment:
         check_name(settings.environment, "--environment")
     if settings.join is not None:
@@ -159,7 +159,7 @@ def _check_settings(settings: PeerSettings) -> None:
         if settings.advertise is None and is_wildcard(host):
             raise UsageError(
                 f"{flag} {host} accepts connections on every address, but other peers need a single one",
-                hint="add --advertise HOST: this machine's name or address as the other peers reach it",
+                hint="add --advertise HOST: the name or address at which other peers reach this machine",
             )
     _check_identity(settings)
     _check_toxiproxy(settings)
@@ -173,12 +173,13 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
     host, _ = parse_address(settings.toxiproxy_listen, what="--toxiproxy-listen")
     if settings.toxiproxy_listen in (settings.listen, settings.raft_listen):
         raise UsageError(
-            f"--toxiproxy-listen {settings.toxiproxy_listen} is also another option's address, expected a separate port"
+            f"--toxiproxy-listen {settings.toxiproxy_listen} is already used by another option; it needs a separate "
+            "port"
         )
     if not settings.insecure and not is_loopback(host):
         raise UsageError(
             f"found the host {host} for --toxiproxy-listen, expected a loopback address such as 127.0.0.1",
-            hint="this API has no authentication: only with --insecure may other machines reach it",
+            hint="this API has no authentication, so exposing it to other machines requires --insecure",
         )
 
 
@@ -192,9 +193,9 @@ def _parse_proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]
 def _check_identity(settings: PeerSettings) -> None:
     tls_files = (settings.tls_cert, settings.tls_key, settings.tls_ca)
     if any(tls_files) and not all(tls_files):
-        raise UsageError("found some of --tls-cert, --tls-key and --tls-ca, expected all of them or none")
+        raise UsageError("--tls-cert, --tls-key and --tls-ca must be given together")
     if any(tls_files) and settings.insecure:
-        raise UsageError("found --tls-cert and --insecure, expected one of them")
+        raise UsageError("--tls-cert and --insecure cannot be used together")
     if not 1 <= settings.certificate_seconds <= _MAX_CERTIFICATE_SECONDS:
         raise UsageError(
             f"found certificate-seconds {settings.certificate_seconds:g}, expected 1 to {_MAX_CERTIFICATE_SECONDS:g}"
@@ -229,7 +230,7 @@ def default_data_dir(name: str) -> Path:
 def find_local_data_dir() -> Path:
     """Return the data directory of this user's peer on this machine.
 
-    If there are several, this is the directory of the peer with the default name.
+    If the user has several peers, the one with the default name is chosen.
 
     Raises:
         UsageError: There is no data directory, or the choice is ambiguous.
@@ -296,7 +297,7 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
         if key not in SETTING_KEYS:
             problems.add(origin, (key,), "an unknown setting", UnknownField(tuple(SETTING_KEYS)), word=key)
         elif _TYPE_NAMES_BY_KEY[key].startswith(("str", "Path", "Literal")) and not isinstance(value, str):
-            problems.add(origin, (key,), format_value(value), WrongType("a text"))
+            problems.add(origin, (key,), format_value(value), WrongType("a string"))
         elif _TYPE_NAMES_BY_KEY[key] == "bool" and not isinstance(value, bool):
             problems.add(origin, (key,), format_value(value), WrongType("true or false"))
         elif _TYPE_NAMES_BY_KEY[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
@@ -336,7 +337,7 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
             if isinstance(text, str) and key in _OPTIONAL_PROXY_KEYS and not (key == "cluster" and text):
                 continue
             if not isinstance(text, str):
-                problems.add(origin, (*proxy_path, key), format_value(text), WrongType("a text"))
+                problems.add(origin, (*proxy_path, key), format_value(text), WrongType("a string"))
             elif key == "name" and not is_proxy_name(text):
                 problems.add(origin, (*proxy_path, key), format_value(text), InvalidValue(PROXY_NAME_RULE))
             elif key == "name" and text in used_names:
@@ -378,7 +379,7 @@ def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> di
     for key, value in pairs:
         for part in (key, value):
             if not isinstance(part, str):  # YAML parses an unquoted 1 as a number.
-                raise UsageError(f"found {part!r} in the label {key}={value}, expected a text, in quotes")
+                raise UsageError(f"found {part!r} in the label {key}={value}, expected a string in quotes")
             if not is_label(part):
                 raise UsageError(f"found {part!r} in the label {key}={value}, expected {LABEL_RULE}")
     return dict(pairs)

@@ -147,7 +147,9 @@ class DistributedCoordinator:
     def client(self) -> Client:
         """The cluster's API client, for all other operations. Raises UsageError before `start`."""
         if self._client is None:
-            raise UsageError(f"the coordinator {self.name} is not started", hint="await its start() first")
+            raise UsageError(
+                f"the coordinator {self.name} is not started", hint="call `await coordinator.start()` first"
+            )
         return self._client
 
     async def __aenter__(self) -> Self:
@@ -192,11 +194,11 @@ class DistributedCoordinator:
         client = self.client
         if self._address is not None:
             raise UsageError(
-                f"the cluster at {self._address} was not started here, so {name} cannot be started either",
-                hint="start it on its own machine: raftchaos peer --name NAME --join HOST:PORT",
+                f"the cluster at {self._address} was not started by this coordinator, so it cannot start {name}",
+                hint="start the peer on its own machine: `raftchaos peer --name NAME --join HOST:PORT`",
             )
         if name in self._peers:
-            raise UsageError(f"there is a peer {name!r} already", hint="give each node a name of its own")
+            raise UsageError(f"a peer named {name!r} already exists", hint="give each node a unique name")
         await self._start_peer(name, client.peers[0])
         return await self._wait_until_active(name)
 
@@ -248,7 +250,7 @@ class DistributedCoordinator:
                             return node
                     await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         except TimeoutError:
-            raise HostEnvironmentError(f"{name} was not active within {READY_TIMEOUT:.0f} s") from None
+            raise HostEnvironmentError(f"{name} did not become active within {READY_TIMEOUT:.0f} s") from None
 
     def _directory(self) -> Path:
         if self._user_directory is not None:

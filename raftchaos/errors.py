@@ -86,26 +86,26 @@ class UsageError(RaftchaosError):
 class TooLarge(UsageError):
     """A request exceeds a size limit."""
 
-    spec = ErrorSpec("too-large", 413, 2, True, "split it, or leave out what is not needed")
+    spec = ErrorSpec("too-large", 413, 2, True, "split the request, or leave out what is not needed")
 
 
 class NotFound(RaftchaosError):
     """The named task, node or proxy does not exist."""
 
-    spec = ErrorSpec("not-found", 404, 2, True, "list what exists and correct the name")
+    spec = ErrorSpec("not-found", 404, 2, True, "check the name against the existing ones")
 
 
 class Conflict(RaftchaosError):
     """The request conflicts with existing state: a name is taken, or a task id belongs to another document."""
 
-    spec = ErrorSpec("conflict", 409, 5, True, "use another name, or remove what is there first")
+    spec = ErrorSpec("conflict", 409, 5, True, "use another name, or remove the existing item first")
 
 
 class Refused(RaftchaosError):
     """The cluster declined a valid request, because of a limit, a halt, a drained node or active runs."""
 
     spec = ErrorSpec(
-        "refused", 409, 5, True, "check `raftchaos status` and `raftchaos node list`, and fix what the message names"
+        "refused", 409, 5, True, "check `raftchaos status` and `raftchaos node list`, and fix the reported problem"
     )
 
 
@@ -117,7 +117,7 @@ class Unauthenticated(RaftchaosError):
         401,
         5,
         True,
-        "run the command as the user of the peer on its machine, or `raftchaos login HOST:PORT` with a token from "
+        "run the command on the peer's machine as the peer's user, or `raftchaos login HOST:PORT` with a token from "
         "`raftchaos token create`",
     )
 
@@ -126,7 +126,7 @@ class Forbidden(RaftchaosError):
     """The caller is authenticated but lacks permission."""
 
     spec = ErrorSpec(
-        "forbidden", 403, 5, True, RunCommand("an admin can give a token of another role", "raftchaos token create")
+        "forbidden", 403, 5, True, RunCommand("an admin can create a token with another role", "raftchaos token create")
     )
 
 
@@ -139,20 +139,24 @@ class TooManyFailures(RaftchaosError):
 class Halted(Refused):
     """The cluster is halted, so nothing can start."""
 
-    spec = ErrorSpec("halted", 409, 5, True, RunCommand("`raftchaos status` shows why; to lift it", "raftchaos resume"))
+    spec = ErrorSpec(
+        "halted", 409, 5, True, RunCommand("`raftchaos status` shows why; to lift the halt", "raftchaos resume")
+    )
 
 
 class NoQuorum(RaftchaosError):
     """The cluster has no leader or no majority. The write did not enter the log."""
 
-    spec = ErrorSpec("no-quorum", 503, 3, True, "start the missing peers; reads and `raftchaos halt` work meanwhile")
+    spec = ErrorSpec(
+        "no-quorum", 503, 3, True, "start the missing peers; reads and `raftchaos halt` still work in the meantime"
+    )
 
 
 class OutcomeUnknown(RaftchaosError):
     """The write may or may not be committed, because the leader changed or the request timed out."""
 
     spec = ErrorSpec(
-        "outcome-unknown", 503, 3, False, "check whether it took effect, or repeat it with the same id, which is safe"
+        "outcome-unknown", 503, 3, False, "check whether the request took effect, or safely repeat it with the same id"
     )
 
 
@@ -182,7 +186,7 @@ class HostEnvironmentError(RaftchaosError):
         500,
         5,
         True,
-        "check that it exists, that this user may use it, and that its disk is not full",
+        "check that the path exists, that this user can access it, and that the disk is not full",
     )
 
 
@@ -201,7 +205,7 @@ class DataCorrupt(HostEnvironmentError):
 class UnsupportedFormat(HostEnvironmentError):
     """Stored data has a format version that this build does not read. It is intact, and is left as it is."""
 
-    spec = ErrorSpec("unsupported-format", 500, 5, True, "use the build of raftchaos that wrote it")
+    spec = ErrorSpec("unsupported-format", 500, 5, True, "use the build of raftchaos that wrote the data")
 
 
 class FaultRefused(Refused):
@@ -211,16 +215,22 @@ class FaultRefused(Refused):
 
 
 class ProxyUnavailable(RaftchaosError):
-    """The proxy process did not respond, so it is unknown whether it carried out the request."""
+    """The proxy process did not respond, so the request may or may not have been carried out."""
 
-    spec = ErrorSpec("proxy-unavailable", 503, 3, False, "the peer restarts it automatically; repeat the request")
+    spec = ErrorSpec(
+        "proxy-unavailable", 503, 3, False, "the peer restarts the proxy process automatically; repeat the request"
+    )
 
 
 class AnalystUnavailable(RaftchaosError):
     """The analyst process did not respond. Its queries are read-only, so nothing has changed."""
 
     spec = ErrorSpec(
-        "analyst-unavailable", 503, 3, True, "the peer restarts it automatically; repeat the request in a few seconds"
+        "analyst-unavailable",
+        503,
+        3,
+        True,
+        "the peer restarts the analyst automatically; repeat the request in a few seconds",
     )
 
 
@@ -242,7 +252,11 @@ class ApiServerFailed(RaftchaosError):
     """The Kubernetes API server rejected a request or did not respond."""
 
     spec = ErrorSpec(
-        "kubernetes", 502, 3, False, "check that the API server responds, and what the caller's role allows"
+        "kubernetes",
+        502,
+        3,
+        False,
+        "check that the API server responds, and that the caller's role permits the request",
     )
 
     def __init__(
@@ -265,14 +279,14 @@ def error_classes_by_code() -> dict[str, type[RaftchaosError]]:
 
 
 def error_from_problem(data: bytes) -> RaftchaosError:
-    """Rebuild the error from a peer's problem+json response. Raises ValueError if the data is not one."""
+    """Rebuild the error from a peer's problem+json response. Raises ValueError for any other data."""
     try:
         problem = json.loads(data)
         code = str(problem["code"])
         detail = str(problem["detail"])
         return error_from_code(code, detail, hint=decode_hint(problem), details=problem.get("details"))
     except (KeyError, TypeError) as error:
-        raise ValueError(f"it is not a peer's problem+json response: {error!r}") from None
+        raise ValueError(f"the data is not a peer's problem+json response: {error!r}") from None
 
 
 def error_from_code(
@@ -281,5 +295,5 @@ def error_from_code(
     """Create the error that has this code, or a plain `RaftchaosError` if this release does not know the code."""
     error_class = error_classes_by_code().get(code)
     if error_class is None:
-        return RaftchaosError(message, hint=hint or f"its code is {code!r}", details=details)
+        return RaftchaosError(message, hint=hint or f"the error code is {code!r}", details=details)
     return error_class(message, hint=hint, details=details)

@@ -30,7 +30,7 @@ def absolute_path(path: Path | str) -> Path:
         return Path(path).expanduser().absolute()
     except RuntimeError:
         raise HostEnvironmentError(
-            f"found no home directory for the user {os.geteuid()}, which {path} needs",
+            f"cannot expand {path}: the user {os.geteuid()} has no home directory",
             hint=RunCommand("set the variable HOME, or name a folder", "raftchaos peer --data-dir DIR"),
         ) from None
 
@@ -45,7 +45,7 @@ def write_atomically(path: Path, data: bytes) -> None:
     """
     temporary = path.with_name(path.name + ".new")
     try:
-        # A crash may have left this file, or an attacker may have created it in order to read the data.
+        # A crash may have left this file, or an attacker may have created it to read the data.
         temporary.unlink(missing_ok=True)
         write_synced(temporary, data, os.O_EXCL | os.O_NOFOLLOW)
         os.replace(temporary, path)
@@ -95,7 +95,7 @@ def read_text(path: Path) -> str:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         raise UsageError(
-            f"{path} is not text in UTF-8 (byte {error.start} is {data[error.start]:#04x})",
+            f"{path} is not valid UTF-8 (byte {error.start} is {data[error.start]:#04x})",
             hint="save it as UTF-8",
         ) from None
 

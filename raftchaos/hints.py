@@ -42,7 +42,7 @@ class InspectWith:
 
 @dataclass(frozen=True)
 class DidYouMean:
-    """The known words of which `word` is probably a misspelling."""
+    """Spelling suggestions for a `word` that was not recognized."""
 
     code: ClassVar[str] = "did-you-mean"
     word: str

@@ -39,13 +39,13 @@ def describe_request_error(error: Exception) -> str:
     """Describe briefly why a request failed. The URL is omitted, because it may be a secret."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError | aiohttp.ClientConnectorSSLError):
         cause = getattr(error, "certificate_error", None) or error.os_error
-        return f"its certificate is not trusted, or TLS failed: {getattr(cause, 'verify_message', '') or 'not TLS'}"
+        return f"the certificate is not trusted, or TLS failed: {getattr(cause, 'verify_message', '') or 'not TLS'}"
     if isinstance(error, aiohttp.ClientConnectorError):
-        return f"cannot connect to it: {describe_connect_error(error.os_error)}"
+        return f"cannot connect: {describe_connect_error(error.os_error)}"
     if isinstance(error, aiohttp.ClientHttpProxyError):
         return f"an intermediate proxy responded with {error.status}"
     if isinstance(error, aiohttp.ClientResponseError):
-        return "its response is not HTTP, or its headers are too long"
+        return "the response is not HTTP, or its headers are too long"
     if isinstance(error, NoResponseError):
         return "the connection ended without a response"
     return f"the connection failed ({type(error).__name__})"
@@ -54,7 +54,7 @@ def describe_request_error(error: Exception) -> str:
 def describe_connect_error(error: OSError) -> str:
     """Return the system's reason for a failed connection, without the address that asyncio and others add."""
     if isinstance(error, socket.gaierror):
-        return "its host name cannot be resolved"
+        return "the host name cannot be resolved"
     if error.errno:
         return os.strerror(error.errno)
     # A connection that closes during a handshake raises an error without any text.

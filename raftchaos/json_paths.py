@@ -1,6 +1,6 @@
 """JSONPath queries (RFC 9535).
 
-Import this module lazily: it is slow to load, and few documents contain a JSONPath.
+Import this module lazily: it is slow to load, and few experiments contain a JSONPath.
 """
 
 from __future__ import annotations

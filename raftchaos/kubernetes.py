@@ -1,7 +1,8 @@
 """A minimal client for the Kubernetes API server, which authenticates with the pod's service account.
 
 Every request goes through `Kubernetes.request` and is sent exactly once. The client blocks and uses only the standard
-library, because the reaper reverts faults with it. Asynchronous code calls it in a thread.
+library, so that the reaper (the watchdog process that reverts faults) can use it. Asynchronous code calls the client in
+a thread.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
 """The label with which a peer names the Kubernetes node that it runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
-"""The annotation with which a namespace, a pod or a node opts in to faults, by the value `enabled`."""
+"""The annotation with which a namespace, a pod or a node opts in to faults when it is set to `enabled`."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
 
@@ -45,7 +46,7 @@ def in_cluster_url() -> str:
     port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
     if not host:
         raise UsageError(
-            "found no API server: this is not a Kubernetes pod",
+            "cannot find the API server: this is not a Kubernetes pod",
             hint="start `kubectl proxy`, and pass --kubernetes http://127.0.0.1:8001",
         )
     if ":" in host:
@@ -111,7 +112,7 @@ def is_allowed(review: Json) -> bool:
 
 def describe_denial(user: str, namespace: str) -> str:
     """Return the message for a user who failed the access review."""
-    scope = f"the namespace {namespace}" if namespace else "all namespaces, which is needed for what belongs to a node"
+    scope = f"the namespace {namespace}" if namespace else "all namespaces, as faults on a node require"
     return f"{user} may not create ChaosOrchestrations in {scope}"
 
 
@@ -120,7 +121,7 @@ def error_from_response(status: int, data: bytes) -> ApiServerFailed:
     try:
         message = json.loads(data)["message"]
     except (ValueError, TypeError, KeyError):
-        message = f"it responds with the HTTP status {status}"
+        message = f"HTTP status {status}"
     return ApiServerFailed(f"the API server: {message}", status)
 
 
@@ -131,7 +132,7 @@ def parse_json_object(data: bytes) -> Json:
     except ValueError:
         document = None
     if not isinstance(document, dict):
-        raise ApiServerFailed("the API server: it responds, but not with an object in JSON")
+        raise ApiServerFailed("the API server: the response is not a JSON object")
     return document
 
 
@@ -141,7 +142,7 @@ class Kubernetes:
 
     url: str
     account_dir: Path | None = SERVICE_ACCOUNT
-    """The service account's directory. None disables TLS and the token, as for `kubectl proxy`, which adds its own."""
+    """The service account's directory. None disables TLS and the token, for use with `kubectl proxy`."""
     timeout: float = _TIMEOUT_SECONDS
     """The seconds to wait for a response."""
     max_response_bytes: int = _MAX_RESPONSE_BYTES

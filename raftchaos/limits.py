@@ -2,6 +2,10 @@
 
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
 unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` bound a string.
+
+A *run* is one step of a task on one node. A node keeps faults active only while it holds a *lease* from the leader. The
+*reaper* is the watchdog process that reverts faults, using the records in the *undo journal*. The *analyst* is the
+child process that records and analyzes metrics. `docs/style.md` defines the other terms.
 """
 
 from __future__ import annotations
@@ -13,9 +17,9 @@ from typing import Final
 PING_INTERVAL: Final = 0.5
 """The time between two pings with which a node renews its lease."""
 LEASE_SECONDS: Final = 3.0
-"""The length of a lease. It outlasts the longest period without a leader plus two pings."""
+"""The length of a lease, which exceeds the longest leaderless period plus two ping intervals."""
 REVERT_BUDGET: Final = 2.0
-"""The time for reverting faults. Every fault's declared revert time plus REVERT_SLACK fits into it."""
+"""The time allowed for reverting faults. No fault's declared revert time plus REVERT_SLACK may exceed it."""
 REVERT_SLACK: Final = 0.5
 """The allowance for a revert that starts late."""
 TOXIPROXY_LEASE: Final = 3.0
@@ -35,13 +39,13 @@ REAPER_LOCK_TIMEOUT: Final = 0.3
 MAX_OPEN_PINGS: Final = 40
 """The unanswered pings that a node remembers. This covers 20 s."""
 MAX_PENDING_PONGS: Final = 12
-"""The replies to pings that wait until their commit index is applied. This covers 6 s."""
+"""The ping replies that a node holds until it has applied their commit index. This covers 6 s."""
 LEADER_TICK_INTERVAL: Final = 0.1
-"""The leader checks its nodes and plans at least this often."""
+"""The leader checks the nodes and plans new runs at least this often."""
 PROPOSAL_RETRY_DELAY: Final = 1.0
-"""The leader repeats one of its own commands if it has had no effect after this time."""
+"""The leader proposes a command again if the first proposal has had no effect after this time."""
 HEALTH_SAMPLE_SECONDS: Final = 5.0
-"""The period of one sample of a node's health. A few requests per second are enough for a sample."""
+"""The time that one health sample of a node covers. It is long enough even at a few requests per second."""
 MAX_HEALTH_SAMPLES: Final = 12
 """Health samples are kept for one minute."""
 LATE_REQUEST_SECONDS: Final = 5.0
@@ -63,7 +67,7 @@ MAX_FINISHED_TASK_BYTES: Final = 4 * 1024
 MAX_TASK_SERVICES: Final = 16
 """The services that a finished task lists."""
 MAX_RETIRED_TASK_IDS: Final = 50_000
-"""The ids of tasks that have left the history, which are kept as hashes."""
+"""The number of task ids that are remembered, as hashes, after their tasks have left the history."""
 MAX_DEDUP_REQUESTS: Final = 10_000
 """The request ids whose results are kept, so that a retry gets the same result."""
 MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
@@ -74,7 +78,7 @@ MAX_STEP_PODS: Final = 100
 MAX_DEDUP_BYTES: Final = 1024 * 1024
 """The total size of the remembered request ids and their results."""
 MAX_ACTIVE_STATE_BYTES: Final = 2 * 1024 * 1024
-"""The size of the nodes, the unfinished tasks and their runs. The history takes most of the snapshot."""
+"""The encoded size of the nodes, unfinished tasks and runs. Finished tasks take most of the rest of a snapshot."""
 MAX_ACTIVE_HALTS: Final = 256
 MAX_SCHEDULES: Final = 100
 MAX_SCHEDULE_FIRINGS: Final = 50
@@ -87,9 +91,9 @@ MAX_LIFTED_HALTS: Final = 1_000
 MAX_RUN_TARGETS: Final = 200
 """The targets of one run. This equals MAX_PROXIES, so a run can target all proxies of a node."""
 MAX_TASK_REASONS_BYTES: Final = 768
-"""The encoded reasons of a task. This exceeds MAX_REASON_LENGTH, which a caller's message alone may reach."""
+"""The encoded size of a task's reasons. It must hold a caller's message of up to MAX_REASON_LENGTH, and more."""
 MAX_SERVICE_REASON_BYTES: Final = 400
-"""Each encoded reason in the evaluation of a service."""
+"""The encoded size of each reason in the evaluation of a service."""
 MAX_RUN_REASON_BYTES: Final = 96
 MAX_EFFECT_COUNTERS: Final = 12
 """The counters that one fault reports."""
@@ -97,7 +101,7 @@ MAX_EFFECT_NAME_LENGTH: Final = 16
 MAX_RETARGETS: Final = 5
 """The number of times that a run moves on to the replacements of its targets."""
 MAX_PAUSED_RUNS: Final = 32
-"""A task can be paused until pauses have cut short this many of its runs, or one run per target."""
+"""A task cannot be paused again once pauses have interrupted this many of its runs, or one run per target."""
 MAX_RESULT_TEXT_LENGTH: Final = 1_024
 """The error message in the result of a command."""
 
@@ -132,7 +136,7 @@ MAX_AUDIT_BATCH_LINES: Final = 1_000
 MAX_CALLER_LENGTH: Final = 300
 """The name or the address of a caller."""
 MAX_API_TOKENS: Final = 200
-"""The tokens that have not expired. As many expired ones are kept too, because the clock may be wrong."""
+"""The number of unexpired API tokens. The same number of expired ones is kept, in case the clock is wrong."""
 MAX_JOIN_TOKENS: Final = 64
 """Join tokens are counted in the same way as API tokens."""
 MAX_TOKEN_LIFETIME: Final = 366 * 24 * 3600.0
@@ -150,7 +154,7 @@ MAX_DOCUMENT_DEPTH: Final = 32
 MAX_STEPS: Final = 200
 MAX_ROLLOUT_STAGES: Final = 20
 MAX_ITERATIONS: Final = 1_000
-"""The total over all steps. The space for their runs in the state is usually the tighter limit."""
+"""The total iterations of all steps. The space for runs in the replicated state is usually the tighter limit."""
 MAX_NAME_LENGTH: Final = 63
 """Names are DNS labels, so that they are valid in Kubernetes too."""
 MAX_STEP_DURATION: Final = 24 * 3600.0
@@ -160,8 +164,9 @@ MAX_LABELS: Final = 64
 MAX_PROXIES: Final = 200
 MAX_PROXY_NAME_LENGTH: Final = 63
 MAX_TOXICS: Final = 500
-"""The toxics that the toxiproxy API may set on one peer. All faults of a proxy process must fit into one control
-frame.
+"""The toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.
+
+All faults of a proxy process must fit into one control frame.
 """
 MAX_TOXIC_NAME_LENGTH: Final = 128
 MAX_EVENT_STREAMS: Final = 64
@@ -202,13 +207,13 @@ HOST_LOOKUP_TIMEOUT: Final = 1.0
 MAX_PATH_LENGTH: Final = 1_024
 """A path or a command argument in the parameters of a fault."""
 MAX_FAULT_SPACE_BYTES: Final = 2**50
-"""A fault can name at most 1 PiB of memory or disk space."""
+"""A fault can request at most 1 PiB of memory or disk space."""
 MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
 """Faults leave this much memory available, or 5% of the total if that is more."""
 RESERVED_PROCESSES: Final = 64
 """The processes and threads that a stressor leaves for the peer and the machine."""
 IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
-"""The file of each process that stresses a disk."""
+"""The size of the file that each disk stress process uses."""
 
 
 # ---- consensus
@@ -274,13 +279,13 @@ TLS_SHUTDOWN_TIMEOUT: Final = 60.0
 TLS_PASSTHROUGH_SECONDS: Final = 60.0
 """After a client rejects a proxy's certificate, its traffic is relayed undecrypted for this long."""
 MAX_TLS_CLIENT_KINDS: Final = 256
-"""A proxy remembers for this many kinds of clients whether they trust its certificate."""
+"""The number of client kinds for which a proxy remembers whether they trust its certificate."""
 PROXY_ORPHAN_TIMEOUT: Final = 600.0
 """A proxy process exits after this long without a main process."""
 MAX_RETAINED_EFFECTS: Final = 1_000
 """The finished runs whose effects the proxy process keeps until they are discarded."""
 CONTROL_CALL_TIMEOUT: Final = 5.0
-"""The time for one call over a control socket, and for the rest of a frame that has begun."""
+"""The time for one call over a control socket, and for receiving the rest of a partly read frame."""
 CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
 CONTROL_BUSY_TIMEOUT: Final = 30.0
@@ -288,14 +293,14 @@ CONTROL_BUSY_TIMEOUT: Final = 30.0
 REAPER_POLL_INTERVAL: Final = 0.5
 """A proxy process with active faults checks this often whether a reaper is running."""
 CONTROL_RETRY_DELAY: Final = 0.02
-"""The delay between attempts while waiting for something that another process is about to do."""
+"""The delay between attempts while briefly waiting for another process to act."""
 MAX_CONTROL_FDS: Final = 253
 """The file descriptors that the kernel passes in one message (SCM_MAX_FD). This exceeds MAX_PROXIES."""
 
 # ---- HTTP API
 
 MEMBERSHIP_TIMEOUT: Final = 20.0
-"""The time for a join, which must reach the new member, or a removal, which may need a handover."""
+"""The time for adding a member, which includes contacting it, or removing one, which may need a leader handover."""
 MAX_HTTP_BODY_BYTES: Final = MAX_DOCUMENT_BYTES + 64 * 1024
 """A document and its JSON envelope. Scenarios count as part of the document."""
 MAX_CHECKED_YAML_LENGTH: Final = 64 * 1024
@@ -309,7 +314,7 @@ VALIDATION_TIMEOUT: Final = 30.0
 VALIDATION_MEMORY_BYTES: Final = 512 * 1024 * 1024
 """The memory of a process that validates documents."""
 VALIDATION_QUEUE_TIMEOUT: Final = 5.0
-"""A document waits this long for the same caller's earlier documents."""
+"""A document waits at most this long for the same caller's earlier documents to be validated."""
 HTTP_BODY_TIMEOUT: Final = 20.0
 """The body of a request must arrive within this time."""
 MAX_HTTP_CONNECTIONS: Final = 512
@@ -337,7 +342,7 @@ INJECT_TIMEOUT: Final = 2.0
 CAPABILITY_TIMEOUT: Final = 2.5
 """Target nodes report within this time whether they can run a task. A client waits WRITE_TIMEOUT longer."""
 NODE_RECOVERY_TIMEOUT: Final = 3.0
-"""The degraded nodes that a task names have this long to recover. A client waits WRITE_TIMEOUT longer."""
+"""Degraded nodes that a task targets by name have this long to recover. A client waits WRITE_TIMEOUT longer."""
 CAPABILITY_POLL_INTERVAL: Final = 0.25
 """During a capability check, the peer polls this often whether a target node is reachable or down."""
 OBSERVE_TIMEOUT: Final = 2.0
@@ -359,20 +364,19 @@ UNDO_WRITE_TIMEOUT: Final = 1.0
 MAX_RUN_ACTIONS: Final = 32
 """The concurrent injections, reverts and reports on one node."""
 START_REQUEST_INTERVAL: Final = 2.0
-"""A node that waits for others repeats its request to start a run after this time. OFFER_TIMEOUT outlasts one lost
-request.
+"""A waiting node repeats its request to start a run this often. OFFER_TIMEOUT allows for one lost request.
 """
 MAX_OFFER_JITTER: Final = 0.5
-"""A node waits for a fraction of this time, derived from the node and the run, before it requests an offered run."""
+"""The longest delay before a node requests an offered run. The actual delay depends on the node and the run."""
 REVERT_HANG_TIMEOUT: Final = 2 * REVERT_BUDGET
 """A revert that has not returned after this time counts as hung."""
 MAX_REVERT_RETRY_DELAY: Final = 5.0
 MAX_LOCAL_HALTS: Final = 64
 """The halts that a peer keeps on disk until they reach the log."""
 HALT_COMMIT_TIMEOUT: Final = 5.0
-"""A run that its node stopped for a halt waits this long for the halt to reach the log."""
+"""After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
 SHUTDOWN_TIMEOUT: Final = 25
-"""A peer exits within this many whole seconds, whatever hangs. Both systemd and Kubernetes give it 30."""
+"""A peer exits within this many whole seconds, even if something hangs. Both systemd and Kubernetes allow 30 s."""
 
 # ---- readiness
 
@@ -391,7 +395,7 @@ HANDOVER_TIMEOUT: Final = 1.0
 # ---- recording
 
 MAX_EVENT_NAME_LENGTH: Final = 256
-"""Any name by which events are counted, such as an endpoint or a node."""
+"""The length of any name by which events are counted, such as an endpoint or a node."""
 MAX_EVENT_TYPES: Final = 31
 """In each dimension, only a limited number of names is counted separately. The rest share one counter."""
 MAX_EVENT_ENDPOINTS: Final = 200
@@ -478,7 +482,9 @@ FANOUT_CONCURRENCY: Final = 32
 MAX_FANOUT_QUERIES: Final = 3
 """The queries to all peers that one peer runs at the same time."""
 
-# ---- exploration
+# ---- exploration (the search for weak spots)
+# A trial is one request with a chosen set of faults. The leader sends trials in batches, called assignments, to the
+# entry proxy, which is the proxy in front of the service.
 
 MAX_EXPLORE_PROXIES: Final = 64
 """The proxies at which one exploration may inject faults."""
@@ -491,13 +497,13 @@ MAX_TRIAL_FAULTS: Final = 8
 MAX_EXPLORE_ENDPOINTS: Final = 16
 """The endpoints of the entry proxy whose requests take part."""
 MAX_ENDPOINT_SHARE: Final = 0.2
-"""The fraction of one endpoint's requests that may take part, unless the share of all requests is higher."""
+"""The fraction of one endpoint's requests that may take part, unless the exploration's overall share is higher."""
 MAX_ASSIGNED_TRIALS: Final = 2_000
 """The trials in one assignment."""
 TRIAL_LIFETIME: Final = 2.0
-"""An entry proxy that gets no new assignment stops harming requests after this time."""
+"""An entry proxy that gets no new assignment stops injecting faults into requests after this time."""
 TRIAL_GRACE_SECONDS: Final = 15.0
-"""An open request counts as late this long after its latency objective, or after twice this time without one."""
+"""An open request counts as late this long after its latency objective, or after twice this time if there is none."""
 MAX_TRIAL_HANG_SECONDS: Final = 60.0
 """A trial may make a request hang for this long."""
 MAX_FINDINGS_BYTES: Final = 96 * 1024

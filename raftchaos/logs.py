@@ -94,7 +94,9 @@ def _install(handler: logging.Handler, level: str) -> None:
 def _log_uncaught_exception(
     error_type: type[BaseException], error: BaseException, traceback: TracebackType | None
 ) -> None:
-    logging.getLogger("raftchaos").critical("the process ends: %s", error, exc_info=(error_type, error, traceback))
+    logging.getLogger("raftchaos").critical(
+        "the process is exiting: %s", error, exc_info=(error_type, error, traceback)
+    )
 
 
 class NonBlockingStderrHandler(logging.Handler):
@@ -168,8 +170,8 @@ class NonBlockingStderrHandler(logging.Handler):
 class TaskLogRateLimiter:
     """A token bucket that limits the log lines about tasks at one level.
 
-    The burst is enough for a few hundred runs. Under sustained load, a few lines per minute pass, and a summary counts
-    the others once a minute. The task history and the metrics are always complete.
+    The burst is enough for a few hundred runs. Under sustained load, a few lines per minute pass, and a summary reports
+    the number of suppressed lines once a minute. The task history and the metrics are always complete.
     """
 
     def __init__(self) -> None:
@@ -179,7 +181,7 @@ class TaskLogRateLimiter:
         self._suppressed: Counter[str] = Counter()
 
     def allow(self, record: logging.LogRecord, now: float) -> bool:
-        """Return whether to write a record, and count it otherwise. At the debug level, every record is written."""
+        """Return whether to write a record; if not, count it as suppressed. The debug level suppresses nothing."""
         if logging.getLogger().level < logging.INFO:
             return True
         self._tokens = min(self._tokens + (now - self._refilled_at) * _TASK_LINES_PER_SECOND, _TASK_LINE_BURST)
@@ -201,7 +203,7 @@ class TaskLogRateLimiter:
         seconds = now - self._suppressing_since
         groups = ", ".join(f"{number} {word}" for word, number in self._suppressed.most_common(_MAX_SUMMARY_GROUPS))
         self._suppressed.clear()
-        text = f"{count} more lines about tasks in {seconds:.0f} s ({groups}); --log-level debug writes each"
+        text = f"suppressed {count} more lines about tasks in {seconds:.0f} s ({groups}); --log-level debug shows all"
         return logging.makeLogRecord({"name": __name__, "levelname": "INFO", "msg": text})
 
 
@@ -228,7 +230,7 @@ def _dropped_lines_record(count: int) -> logging.LogRecord:
 
 
 class ConsoleFormatter(logging.Formatter):
-    """A formatter for human readers. It escapes control characters and appends the run unless the message names it."""
+    """A formatter for human readers. It escapes control characters, and appends the run or task id if absent."""
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")

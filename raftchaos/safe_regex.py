@@ -22,8 +22,10 @@ _MAX_SEARCH_STEPS: Final = 16 << 20
 
 _LOOKAROUND_ADVICE: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
 _BACKREFERENCE_ADVICE: Final = "back-references are not supported; write the text out again"
-_POSSESSIVE_ADVICE: Final = "no pattern backtracks here; leave out the second + or the ?>"
-_FLAGS_ADVICE: Final = "only the flags i, m, s and U are supported, as (?i)"
+_POSSESSIVE_ADVICE: Final = (
+    "possessive matching is not supported, since patterns never backtrack; leave out the second + or the ?>"
+)
+_FLAGS_ADVICE: Final = "only the flags i, m, s and U are supported, as in (?i)"
 _ADVICE_BY_SYNTAX: Final = {
     "(?=": _LOOKAROUND_ADVICE,
     "(?!": _LOOKAROUND_ADVICE,
@@ -34,8 +36,8 @@ _ADVICE_BY_SYNTAX: Final = {
     "*+": _POSSESSIVE_ADVICE,
     "?+": _POSSESSIVE_ADVICE,
     "(?>": _POSSESSIVE_ADVICE,
-    "(?(": "conditionals are not supported; write a pattern for each case, as a|b",
-    "(?#": "comments are not supported; leave it out",
+    "(?(": "conditionals are not supported; write a pattern for each case, as in a|b",
+    "(?#": "comments are not supported; remove the comment",
     "\\Z": "the end of the text is $ or \\z",
     "\\u": "write the character itself, or \\x{20AC}",
     "\\N": "write the character itself, or \\x{20AC}",
@@ -93,7 +95,7 @@ def validate_regex(pattern: str) -> str | None:
             advice = _FLAGS_ADVICE
         return f"{bad_syntax}: {advice}" if advice else message
     except UnicodeEncodeError:
-        return "half a character"
+        return "incomplete Unicode character (a lone surrogate)"
     return None
 
 
@@ -113,7 +115,7 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
         match = find_match(data[:max_bytes])
         # A match that ends at the cut may exist only because the rest of the text is missing.
         if match is None or match.end() == max_bytes:
-            message = f"found a text of {len(data)} bytes, of which only {max_bytes} were searched"
+            message = f"the text is too long ({len(data)} bytes): only the first {max_bytes} were searched"
             raise TextTooLongError(message, hint="use a simpler pattern")
         return True
     if find_match(data) is not None:

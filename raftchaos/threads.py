@@ -83,8 +83,8 @@ async def shielded(future: asyncio.Future[T]) -> T:
 async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:
     """Run a function in the thread pool for faults.
 
-    If the caller is cancelled, it first waits for the function to return. It thus keeps its locks, and the function
-    never continues unnoticed.
+    Cancellation is deferred until the function has returned. The caller thus keeps its locks, and the function never
+    continues unnoticed.
     """
     future = asyncio.get_running_loop().run_in_executor(_FAULT_THREAD_POOL, function, *arguments)
     try:
@@ -109,7 +109,7 @@ class Batcher(Generic[A, T]):
     async def submit(self, item: A) -> T:
         """Add an item to the next batch, and return its result or raise its exception.
 
-        If the caller is cancelled after the batch has started, it first waits for the batch to finish.
+        Once the batch has started, cancellation is deferred until the batch has finished.
         """
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         entry = item, future

@@ -94,7 +94,7 @@ class AdvancedAnalyticsEngine:
         """Analyze the recording `analytics`. `node` names the node that made it, and appears in the results."""
         self.analytics = analytics
         self.control_groups = ControlGroups()
-        """The sampled and control groups of the most recent hour in which faults sampled requests."""
+        """The latest hour of results for requests that faults selected, and for the control group they left out."""
         self._incident_detector = IncidentDetector(analytics, node)
         self._models: dict[tuple[str, int], CachedModel] = {}
         self._usual_latency_cache = -1, math.nan  # The minute of the last computation, and the usual latency.
@@ -160,7 +160,7 @@ class AdvancedAnalyticsEngine:
         Args:
             metric: The name of a recorded metric.
             start: The start of the range in seconds since the epoch.
-            end: Its end. A step that is not over yet is left out.
+            end: The end of the range. An incomplete last step is left out.
             step: Seconds per reading. The default is a minute, or the finest step that is still stored for `start`.
             periods: The lengths of the seasons in seconds. By default they are detected.
 
@@ -176,7 +176,7 @@ class AdvancedAnalyticsEngine:
         return to_decomposition(metric, decompose(series, periods_in_steps(periods, step)))
 
     def latest_components(self) -> dict[str, LatestComponents]:
-        """Decompose the last week of the metrics that insights are about, and return the latest five minutes of each.
+        """Decompose the last week of each metric in `FORECAST_METRICS`, and return its latest five minutes.
 
         A metric is left out if it is too short, has too many gaps, or has no reading in these five minutes.
         """
@@ -254,9 +254,9 @@ class AdvancedAnalyticsEngine:
     ) -> list[Impact]:
         """Estimate the impact on `metrics` of a task whose faults were active from `start` to `end`.
 
-        If the faults sampled requests, these are compared with the control group. Otherwise the period is compared with
-        equally long periods before and after it, of at least ten minutes each. The step is five or ten seconds, or the
-        finest that is still stored.
+        If the faults applied to only a random sample of the requests, that sample is compared with the remaining
+        requests (the control group). Otherwise the period is compared with equally long periods before and after it, of
+        at least ten minutes each. The step is five or ten seconds, unless only coarser data is still stored.
 
         Times with other faults are excluded from the comparison. These are the recorded faults plus `faults`, the
         intervals of faults on other nodes. A metric is omitted if it has no readings in the baseline, or none during
@@ -380,9 +380,9 @@ class AdvancedAnalyticsEngine:
         affected = np.isfinite(series.values) & np.isnan(masked.values)
         if affected[-1:].any() or 3 * affected.sum() > len(affected):
             raise UsageError(
-                f"found faults in {affected.sum()} of {len(affected)} minutes of {metric}, "
-                "expected a third at most, none now",
-                hint="try again some minutes after the last fault",
+                f"cannot forecast {metric}: faults affected {affected.sum()} of {len(affected)} minutes; "
+                "at most a third may be affected, and not the latest minute",
+                hint="try again a few minutes after the last fault",
             )
         return masked
 
@@ -444,7 +444,7 @@ def _validate_timestamp(at: float) -> float:
     if not is_valid:
         raise UsageError(
             f"found the time {str(at)!r:.60}, expected seconds since the epoch",
-            hint="for a datetime use its `timestamp()`",
+            hint="convert a datetime with its `timestamp()` method",
         )
     return at
 
@@ -458,7 +458,7 @@ def to_readings(series: Series, start: float) -> MetricSeries:
 def impacts_by_time(
     series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[TimeRange]
 ) -> list[Impact]:
-    """Estimate each metric's change from `start` to `end`, omitting those without readings before or during it."""
+    """Estimate each metric's change from `start` to `end`, omitting metrics that lack readings for it."""
     estimates = []
     for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):
@@ -472,7 +472,7 @@ def require_forecast_history(metric: str, series: Series) -> Series:
     recorded_minutes = int(np.isfinite(series.values).sum())
     if recorded_minutes < MIN_FORECAST_MINUTES:
         raise UsageError(
-            f"found {recorded_minutes} minutes of {metric}, expected {MIN_FORECAST_MINUTES} or more to forecast from",
+            f"found {recorded_minutes} minutes of {metric}, but a forecast needs at least {MIN_FORECAST_MINUTES}",
             hint="try again when enough has been recorded",
         )
     return series

@@ -126,7 +126,7 @@ class IncidentDetector:
     def _refresh_detectors(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
         """Update the set of detectors that take one value per minute.
 
-        Return the `update` method and the service name for each of their metrics.
+        Return a mapping from each monitored metric to its detector's `update` method and its service name.
         """
         types = [
             metric

@@ -38,13 +38,13 @@ class Series:
         if self.times.ndim != 1 or self.times.shape != self.values.shape:
             raise UsageError(
                 f"found times of shape {self.times.shape} and values of shape {self.values.shape}, "
-                "expected two rows of the same length"
+                "expected two one-dimensional arrays of the same length"
             )
         if not (math.isfinite(self.step) and self.step > 0):
             raise UsageError(f"found a step of {self.step} s, expected a number above 0")
         step_errors = np.abs(np.diff(self.times) - self.step)
         if not np.isfinite(self.times).all() or (step_errors > _STEP_TOLERANCE * max(self.step, 1.0)).any():
-            raise UsageError(f"found times that are not {self.step} s apart each, expected equal steps")
+            raise UsageError(f"the times must be equally spaced, {self.step} s apart")
 
     @classmethod
     def regular(cls, start: float, step: float, values: npt.ArrayLike) -> Series:

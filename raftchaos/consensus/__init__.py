@@ -10,12 +10,12 @@ and of Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014):
   has been synced to this peer's disk.
 - A *correction* checks or rewrites one of PySyncObj's messages so that the library keeps a rule of Raft that it would
   otherwise break.
-- A voter is *recovering* when its files were restored from a backup. It may have forgotten what it promised, so it
-  neither votes nor counts until it has caught up.
+- A voter is *recovering* when its files were restored from a backup. It may have forgotten its votes and
+  acknowledgments, so it neither votes nor counts towards a majority until it has caught up.
 
 `pysyncobj_adapter` is the only module that knows the library's private names. `raft` drives the library and holds the
-corrections, `storage` the journal, and `transport` the network. The modules beside this one serve the callers of
-`Replica`. DESIGN.md states the contract.
+corrections, `storage` the journal, and `transport` the network. The other modules of this package implement the methods
+of `Replica`. DESIGN.md states the contract.
 """
 
 import socket

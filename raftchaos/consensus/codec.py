@@ -20,7 +20,7 @@ def _encode_node(value: object) -> tuple[str, str]:
 
 
 def _reject_extension(code: int, data: bytes) -> None:
-    raise ValueError(f"found the msgpack extension type {code}, expected plain data")
+    raise ValueError(f"msgpack extension type {code} is not allowed")
 
 
 # Creating a packer costs more than packing most values. Only the event loop's thread uses this one.

@@ -1,4 +1,4 @@
-"""The coroutines that add and remove members and transfer the leadership, each until its outcome is known."""
+"""Coroutines that add or remove Raft members or transfer the leadership, and wait for the outcome."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from raftchaos.errors import Conflict, NoQuorum, NotFound, OutcomeUnknown, Refus
 from raftchaos.hints import RunCommand
 
 _REMOVAL_REQUEST_INTERVAL: Final = 0.1
-"""Seconds between the requests of a peer that wants to leave. They are not answered, so it repeats them."""
+"""Seconds between a peer's requests to leave. The leader does not answer such requests, so they are repeated."""
 
 
 class MembershipChanges:
-    """Makes one change at a time. `core.ports.components.ReplicatedLog` documents the public methods."""
+    """Makes one membership change at a time. `core.ports.components.ReplicatedLog` documents the public methods."""
 
     def __init__(
         self, node: RaftNode, waiters: Waiters, *, no_quorum: Callable[[str], NoQuorum], is_removed: Callable[[], bool]
@@ -36,13 +36,14 @@ class MembershipChanges:
         state = self._state
         if not state.is_leader:
             raise Conflict(
-                f"{state.name} is not the leader; {state.leader or 'no known peer'} is", hint="send it to the leader"
+                f"{state.name} is not the leader; {state.leader or 'no known peer'} is",
+                hint="send the request to the leader",
             )
         if self._in_progress:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
 
     async def _wait_as_leader(self, term: int, condition: Callable[[], bool]) -> None:
-        """Wait for a condition that must hold when this returns. Raise Conflict if the leadership ends first."""
+        """Wait until the condition holds. Raise Conflict if the leadership ends first."""
         state = self._state
         while state.leads_in(term) and not condition():
             await self._waiters.until(lambda: not state.leads_in(term) or condition())
@@ -65,8 +66,8 @@ class MembershipChanges:
         voters = self._state.configuration.voters
         if name not in voters and len(voters) >= limits.MAX_VOTERS:
             raise Refused(
-                f"{name} cannot vote: there are {len(voters)} voters, at most {limits.MAX_VOTERS} are allowed",
-                hint=RunCommand("leave it an observer, or remove a voter first", "raftchaos node remove NAME"),
+                f"{name} cannot vote: there are {len(voters)} voters, and at most {limits.MAX_VOTERS} are allowed",
+                hint=RunCommand("keep it as an observer, or remove a voter first", "raftchaos node remove NAME"),
             )
         await self._add(MemberChange(VOTER_CHANGE, "add", name, address), voters.get(name), timeout)
 
@@ -101,7 +102,7 @@ class MembershipChanges:
             problem = "did not receive the log" if is_connected else f"did not connect at {change.address}"
             raise Refused(
                 f"{name} was not added: it {problem} within {timeout:g} s",
-                hint="check that the peer runs and that the leader can reach its advertised Raft address",
+                hint="check that the peer is running and that the leader can reach its advertised Raft address",
             ) from None
         finally:
             self._in_progress = False
@@ -139,14 +140,14 @@ class MembershipChanges:
             self._in_progress = False
 
     def _queue_removal(self, name: str) -> int:
-        """Return the index of the removal. Raise Refused if the remaining voters could not commit it."""
+        """Queue a removal and return its log index. Raise Refused if the remaining voters could not commit it."""
         configuration = self._state.configuration
         remaining = len(configuration.voters) - 1
         available = len(self._state.available_voters() - {name})
         needed = remaining // 2 + 1
         if name in configuration.voters and available < needed:
             raise Refused(
-                f"without {name} only {available} of {remaining} voters would be reachable, {needed} are needed",
+                f"without {name} only {available} of {remaining} voters would be reachable, but {needed} are needed",
                 hint="start the other peers first, or add new ones",
             )
         return self._node.leader.change_members(configuration.removal_of(name))
@@ -172,7 +173,7 @@ class MembershipChanges:
             raise OutcomeUnknown(f"the removal of {state.name} was requested, but not confirmed within {timeout:g} s")
 
     def on_removal_request(self, peer: str) -> None:
-        """Remove a member that asks to leave, if that is possible now. Otherwise it asks again."""
+        """Remove a member that asks to leave, if possible now. Otherwise the member will ask again."""
         if self._node.leader.can_change_members and not self._in_progress and peer in self._state.configuration:
             with contextlib.suppress(Refused):
                 self._queue_removal(peer)

@@ -23,13 +23,13 @@ class Timeouts:
     election_min: float = 0.3
     """The shortest time that a follower waits for its leader before it asks for pre-votes."""
     election_max: float = 0.6
-    """The longest such time. Each wait is drawn between the two, so that voters rarely campaign at once."""
+    """The longest election timeout. Timeouts are random within this range, so voters rarely campaign together."""
     heartbeat: float = 0.06
     """The interval at which an idle leader sends heartbeats to the voters."""
     failover_step: float = 0.015
     """When the leader's connection breaks, the voters campaign in the order of their names, this far apart."""
     failover_jitter: float = 0.002
-    """The largest random addition to that wait."""
+    """The largest random delay that is added to a voter's `failover_step` wait."""
 
     def __post_init__(self) -> None:
         if self.heartbeat <= 0 or self.election_min <= 3 * self.heartbeat:
@@ -86,7 +86,7 @@ class ReplicaConfig:
     directory_id: str
     """The random id of the data directory. A peer that lost its directory is a different peer."""
     incarnation: int
-    """A number that grows with every start of the peer."""
+    """A start counter, which increases every time the peer starts."""
     data_dir: Path
     listen: str
     """The `HOST:PORT` to bind."""

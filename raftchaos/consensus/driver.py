@@ -15,7 +15,7 @@ _TIMER_SLACK: Final = 0.0002
 
 
 class Driver:
-    """Ticks a node, and runs its journal's writes in a thread."""
+    """Calls a node's `tick` whenever it has work to do, and runs the writes of its journal in a thread."""
 
     def __init__(self, on_failure: Callable[[Exception], None], on_timer: Callable[[float], None]) -> None:
         """Create a driver for the running loop.
@@ -32,7 +32,7 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_at = 0.0
         self._writes: set[asyncio.Future[None]] = set()
-        # The loop's default threads inject faults, and a commit must not wait for those.
+        # The loop's default thread pool may be busy injecting faults, which must not delay a commit.
         self._executor = ThreadPoolExecutor(1, "raft-journal")
 
     def start(self, node: RaftNode) -> None:
@@ -48,7 +48,7 @@ class Driver:
             self._timer = None
 
     async def wait_for_writes(self) -> None:
-        """Wait until the thread has finished its work, and let it end."""
+        """Wait for the pending writes, and shut down the writer thread."""
         await asyncio.gather(*self._writes, return_exceptions=True)
         self._executor.shutdown(wait=False)
 
@@ -59,7 +59,7 @@ class Driver:
             self._loop.call_soon(self._scheduled_tick)
 
     def run_in_thread(self, work: Callable[[], None], on_success: Callable[[], None]) -> None:
-        """Implement `storage.wal.RunInThread`, and tick afterwards."""
+        """Run `work` in the writer thread, then `on_success` and a tick on the loop (`storage.wal.RunInThread`)."""
 
         def finish(future: asyncio.Future[None]) -> None:
             self._writes.discard(future)
@@ -93,7 +93,7 @@ class Driver:
             self._set_timer(node.next_tick_at())
 
     def _set_timer(self, due_at: float) -> None:
-        # An earlier timer stays: a needless tick costs less than replacing the timer after every message.
+        # Keep a timer that is due earlier: a needless tick costs less than replacing the timer after every message.
         if self._timer is not None:
             if self._timer_due_at <= due_at:
                 return

@@ -1,7 +1,8 @@
 """The format of log entries, and the cluster configuration that follows from them.
 
 The payload of an entry is one byte that names its kind, followed by msgpack. Three kinds are PySyncObj's. The library
-does not record its read-only nodes, so a fourth kind lists the observers; it replicates those entries and ignores them.
+does not record its read-only nodes, so a fourth kind adds and removes observers (members that do not vote). The library
+replicates entries of that kind but otherwise ignores them.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ class Configuration(Record, frozen=True):
     voters: Mapping[str, str]
     observers: Mapping[str, str]
     index: int
-    """The entry that made the last change, or 0 if the log holds no change yet."""
+    """The index of the entry that made the last change, or 0 if the log holds no change yet."""
 
     def __contains__(self, name: str) -> bool:
         return name in self.voters or name in self.observers

@@ -22,7 +22,7 @@ def call_each(callbacks: Iterable[Callable[..., None]], *arguments: Any) -> None
 
 
 class Waiters:
-    """Coroutines that wait for a condition, which is checked after every tick and every change of status."""
+    """Coroutines that wait for a condition, which is checked after every Raft tick and status change."""
 
     def __init__(self) -> None:
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}

@@ -1,8 +1,8 @@
 """Commands on their way into the log, and the callers that wait for them.
 
 A caller is answered when the entry with its request id is applied on this peer. Until then the command is submitted
-again whenever the leader, its term or the connection to it changes. The log may therefore hold a request id twice, and
-the state machine applies it once.
+again whenever the leader, its term or the connection to it changes. The log may therefore hold a request id twice, but
+the state machine applies the command only once.
 
 PySyncObj's own callbacks are not used: they are lost with a connection, and their ids start again after a restart.
 """
@@ -31,9 +31,9 @@ class _Proposal:
     callers: list[asyncio.Future[ProposalResult]] = field(default_factory=list)
     last_attempt: int = 0
     unrefused_attempts: int = 0
-    """Attempts that may have entered the log. Without any, a failure is definite."""
+    """The number of attempts that may have entered the log. If it is 0, the write certainly did not happen."""
     route: object = None
-    """The `route_to_leader` of the last attempt."""
+    """The leader, term and connection of the last attempt; see `RaftState.route_to_leader`."""
     retry_timer: asyncio.TimerHandle | None = None
 
 
@@ -58,13 +58,13 @@ class Proposals:
     async def propose(self, request_id: str, command: bytes, timeout: float) -> ProposalResult:
         """Implement `core.ports.components.ReplicatedLog.propose`."""
         if len(command) > limits.MAX_COMMAND_BYTES:
-            raise Refused(f"the command has {len(command)} bytes, at most {limits.MAX_COMMAND_BYTES} are allowed")
+            raise Refused(f"the command has {len(command)} bytes, but at most {limits.MAX_COMMAND_BYTES} are allowed")
         if not 0 < len(request_id) <= limits.MAX_REQUEST_ID_LENGTH:
             raise Refused(
                 f"the request id has {len(request_id)} characters, expected 1 to {limits.MAX_REQUEST_ID_LENGTH}"
             )
         if len(self._deadlines) >= limits.MAX_PROPOSALS_IN_FLIGHT:
-            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes already wait on this peer")
+            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes are already waiting on this peer")
         loop = asyncio.get_running_loop()
         caller: asyncio.Future[ProposalResult] = loop.create_future()
         self._set_deadline(caller, loop.time() + timeout)
@@ -155,19 +155,19 @@ class Proposals:
     # Events
 
     def resubmit_if_rerouted(self) -> None:
-        """Submit every command again that went to another leader or over another connection."""
+        """Resubmit every command whose leader, term or connection has changed since it was submitted."""
         route = self._node.state.route_to_leader
         for proposal in list(self._proposals.values()):
             if proposal.route != route:
                 self._submit(proposal)
 
     def on_snapshot_installed(self) -> None:
-        """Submit every command again: if the snapshot includes it, the state machine repeats its result."""
+        """Resubmit every command. For commands that the snapshot includes, the state machine repeats the result."""
         for proposal in self._proposals.values():
             self._retry_later(proposal)
 
     def on_refused(self, request_id: str, attempt: int) -> None:
-        """Handle the leader's statement that it did not append this attempt."""
+        """Handle the leader's refusal to append this attempt, by retrying later."""
         proposal = self._proposals.get(request_id)
         if proposal is not None and proposal.last_attempt == attempt and proposal.retry_timer is None:
             proposal.unrefused_attempts -= 1

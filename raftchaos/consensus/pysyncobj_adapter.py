@@ -1,7 +1,7 @@
 """The only module that uses private names of PySyncObj. It overrides none of the library's methods.
 
-PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets: the caller passes it messages and
-ticks it, and each call returns the messages that the library wants to send.
+PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets: the caller delivers messages and
+calls `tick` to let it do its pending work, and each call returns the messages that the library wants to send.
 
 The private names are listed below, and `tests/unit/consensus/test_pysyncobj_adapter.py` checks that no others are used.
 The formats of the library's messages and entries are undocumented too, which is why its version is pinned.
@@ -39,7 +39,7 @@ PRIVATE_NAMES: Final = {
 }
 
 BATCH_BYTES: Final = limits.MAX_COMMAND_BYTES + 64 * 1024
-"""The payload size at which the library ends a message. It exceeds every entry, so that no entry is split."""
+"""The payload size at which the library starts a new message. It exceeds any entry's size, so none is split."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * 1024
 _NEVER: Final = 1e9
 """A timeout in seconds that switches off one of the library's timers."""
@@ -87,7 +87,7 @@ class _CollectingTransport(Transport):
     """A transport that collects the library's messages instead of sending them.
 
     The library sends `append_entries` to every node that it believes to be connected, until that node has the whole
-    log. To allow flow control, nodes count as connected only while a message for them is wanted.
+    log. To allow flow control, nodes count as connected only while the caller is requesting a message for them.
     """
 
     def __init__(self) -> None:
@@ -146,9 +146,9 @@ class PySyncObjRaft:
             journal: The log and hard state to continue from.
             consumer: The object whose `@replicated` methods are called for committed entries.
             check_quorum_timeout: Seconds without an answer from a majority after which a leader steps down.
-            on_role_change: Called with the new role. A new leader has not yet appended its no-op entry then.
+            on_role_change: Called with the new role. For a new leader, this happens before it appends its no-op entry.
             snapshot_path: The file in which the library keeps the snapshot that it sends to other peers.
-            write_snapshot: Writes the current state to a file, given the last two entries that it includes.
+            write_snapshot: Writes the current state to a file, given the last two entries that the state includes.
             read_snapshot: Reads such a file and returns those two entries, the older one first.
         """
 
@@ -185,7 +185,8 @@ class PySyncObjRaft:
         self._nodes: dict[str, _NamedNode] = {}
         self._syncobj = SyncObj(name, [], settings, [consumer], nodeClass=_to_node, transport=self._transport)
         # Heartbeats are timed by `raft.flow_control`, but the library also uses this period as a tick's time budget.
-        # It is made endless, which the constructor would refuse, so that no queued command outlives its term.
+        # An unlimited budget ensures that no queued command outlives its term. The constructor would reject that value,
+        # so it is set here.
         settings.appendEntriesPeriod = _NEVER
 
     @property
@@ -210,7 +211,7 @@ class PySyncObjRaft:
 
     def adopt_term(self, term: int) -> None:
         """Become a follower without a leader in a later term."""
-        # The library takes the term from a vote request, and then denies the vote because of the impossible log.
+        # The library takes the term from a vote request, and then denies the vote because the request's log term is -1.
         request = {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0}
         self._transport._onMessageReceived(self._syncobj.selfNode, request)
 
@@ -237,7 +238,8 @@ class PySyncObjRaft:
     def add_follower(self, name: str, next_index: int) -> None:
         """Start tracking a follower of this leader, and forget what it had acknowledged.
 
-        Every follower is announced as a read-only node. The library counts it only while it is also a voter.
+        Every follower is announced to the library as a read-only node. A follower counts towards majorities only while
+        it is also a voter.
         """
         node = self._node(name)
         self._transport._onReadonlyNodeConnected(node)
@@ -254,7 +256,7 @@ class PySyncObjRaft:
         self.deliver(name, {"type": "next_node_idx", "next_node_idx": next_index, "reset": True, "success": False})
 
     def take_reset_followers(self) -> set[str]:
-        """Return the peers whose progress the library has discarded since the last call, in membership changes."""
+        """Return the peers whose progress the library has reset, due to membership changes, since the last call."""
         names = self._transport.reset_peers
         self._transport.reset_peers = set()
         return names

@@ -1,4 +1,7 @@
-"""Linearizable reads through any peer. A follower asks its leader for the read index; see `raft.read_index`."""
+"""Linearizable reads through any peer. A follower asks its leader for the read index.
+
+The *read index* is the log index that a peer must have applied before its state is up to date; see `raft.read_index`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ class Reads:
         self._node = node
         self._state = node.state
         self._waiters = waiters
-        # With the incarnation in the id, a late reply to a request from before a restart matches nothing.
+        # The id includes the peer's start counter, so a late reply to a request from before a restart matches nothing.
         self._id_prefix = f"{node.state.name}:{incarnation}"
         self._request_count = 0
         self._replies: dict[str, asyncio.Future[int | None]] = {}

@@ -1,4 +1,4 @@
-"""A peer's replica of the log, which is all that other packages see of consensus."""
+"""A peer's replica of the Raft log, which is the only interface between consensus and the other packages."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ _MAX_UNSENT_BYTES_FOR_MESSAGES: Final = 1024 * 1024
 class Replica:
     """Implements `core.ports.components.ReplicatedLog`, which documents those methods in full.
 
-    Get one from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`. All
-    methods must be called from that loop's thread.
+    Get a replica from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`.
+    All methods must be called from that loop's thread.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class Replica:
         self.config = config
         self.name = config.name
         self.meter = Meter()
-        """The receiver of measurements. The peer replaces this one, which discards them."""
+        """The receiver of measurements. This default discards them, and the peer replaces it."""
         self.failure: BaseException | None = None
         """The reason for which this replica has stopped by itself, if it has."""
         self.stopped = asyncio.Event()
@@ -91,7 +91,7 @@ class Replica:
 
     @classmethod
     def create(cls, config: ReplicaConfig, machine: StateMachine, **options: Any) -> Self:
-        """Found a cluster whose only voter is this peer. The options and errors are those of `open`.
+        """Create a new cluster whose only voter is this peer. The options and errors are those of `open`.
 
         Raises:
             Conflict: The data directory already holds a replica.
@@ -152,7 +152,7 @@ class Replica:
         self.on_status_change()
 
     async def close(self) -> None:
-        """Stop without notice to the other peers, and leave complete files."""
+        """Stop without notifying the other peers, after finishing all writes to disk."""
         self._driver.stop()
         self._proposals.close("this peer is stopping")
         self.node.read_index.fail_all()
@@ -162,12 +162,12 @@ class Replica:
         try:
             self._journal.close(discard_changes=self.failure is not None)
         except OSError as error:
-            # Everything that was acknowledged is on disk already, so a peer that is stopping anyway only reports it.
+            # Everything that was acknowledged is on disk already, so the error is only logged.
             logger.warning("%s", _disk_error(self.config, error))
         self.stopped.set()
 
     def on_failure(self, error: Exception) -> None:
-        """Stop for good, because this replica cannot keep its promises: its disk failed, or an invariant broke."""
+        """Stop permanently, because this replica's disk failed or an invariant was violated."""
         if self.failure is not None:
             return
         is_self_explanatory = isinstance(error, OSError | HostEnvironmentError)
@@ -235,7 +235,7 @@ class Replica:
         return self._journal.recovering
 
     def report_data_loss(self, evidence: str) -> None:
-        """Stop voting until this peer has caught up. `evidence` says in the log why it may have lost data."""
+        """Stop voting until this peer has caught up. `evidence` is logged as the reason to suspect data loss."""
         self.node.report_data_loss(evidence)
 
     def status(self) -> ReplicaStatus:
@@ -247,7 +247,7 @@ class Replica:
         return {} if self.stopped.is_set() else status.replication_lag(self.node)
 
     def figures(self) -> ReplicaMetrics:
-        """Return the measurements for the metrics."""
+        """Return the values that are exported as Raft metrics."""
         return status.log_figures(self.node)
 
     def _no_quorum(self, consequence: str) -> NoQuorum:
@@ -312,12 +312,12 @@ class Replica:
         await self._changes.remove_member(name, timeout)
 
     async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Hand the leadership to the most advanced voter, and return whether that happened in time."""
+        """Hand the leadership to the most up-to-date voter, and return whether that happened in time."""
         self._check_running()
         return await self._changes.transfer_leadership(timeout)
 
     def set_address(self, name: str, raft_address: str) -> None:
-        """Connect to a member at another address from now on. Other names are ignored."""
+        """Connect to a member at another address from now on. Names of non-members are ignored."""
         if name in self.network.addresses:
             self.network.add_peer(name, raft_address)
 
@@ -413,7 +413,7 @@ class Replica:
     # The network's interface; see `transport.tcp.NetworkListener`
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
-        """Learn from a connecting peer whether this one's configuration is out of date."""
+        """Learn from a connecting peer whether the local configuration is out of date."""
         self.node.recovery.on_peer_configuration(peer, committed_configuration_index)
 
     def on_connected(self, peer: str) -> None:

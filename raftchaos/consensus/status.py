@@ -50,7 +50,7 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
 
 
 def log_figures(node: RaftNode) -> ReplicaMetrics:
-    """Return the measurements for the metrics."""
+    """Return the values that are exported as Raft metrics."""
     state = node.state
     commit_index = max(state.library.commit_index, node.follower.leader_commit_index)
     return ReplicaMetrics(

@@ -1,8 +1,8 @@
 """The HTTP server infrastructure that all ports of raftchaos share, built on aiohttp.
 
 A peer renews its leases on the same event loop that serves its API, so no client may exhaust its connections, memory or
-CPU time. A *caller* is an authenticated client. Unauthenticated clients get the fewest resources and lose them first.
-Among callers, resources are shared fairly, so a caller that sends too much delays only itself.
+CPU time. A *caller* is an authenticated client. Unauthenticated clients get the fewest resources and are the first to
+lose them. Among callers, resources are shared fairly, so a caller that sends too much delays only itself.
 
 Modules:
 

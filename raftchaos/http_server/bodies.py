@@ -19,7 +19,7 @@ async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_
         web.HTTPRequestTimeout: The body did not arrive in time.
     """
     if "Content-Encoding" in request.headers:
-        raise UsageError("found a compressed body, expected a plain one", hint="send it without Content-Encoding")
+        raise UsageError("compressed request bodies are not supported", hint="send it without Content-Encoding")
     content = request.content
     # A body that arrived together with the headers needs no waiting.
     data = content.read_nowait() if content.is_eof() else b""
@@ -31,5 +31,5 @@ async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_
     except TimeoutError:
         raise web.HTTPRequestTimeout from None
     if len(data) > max_bytes:
-        raise TooLarge(f"found a body of more than {max_bytes:,} bytes")
+        raise TooLarge(f"the request body is too large (more than {max_bytes:,} bytes)")
     return data

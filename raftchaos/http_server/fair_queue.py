@@ -30,8 +30,8 @@ _MAX_DEBT_SECONDS: Final = 2.5
 class SingleFlight(Generic[T]):
     """A read of the machine's state that concurrent callers share (request coalescing).
 
-    However many callers there are, a revert that needs the same tools waits for only one read. A caller never gets the
-    result of a read that started before its call.
+    Only one read runs at a time, so reverting a fault with the same system tools waits for at most one read, however
+    many callers there are. A caller never gets the result of a read that started before its call.
     """
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
@@ -98,7 +98,7 @@ class SlotPool:
             self._owners.pop(on_preempt, None)
 
     def _preempt_for(self, claimant: tuple[bool, str], capacity: int) -> None:
-        """Free a slot whose owner has a lower priority than the claimant would have with one more slot."""
+        """Free a slot by preempting an owner whose priority would still be below the claimant's afterward."""
         slot_counts = Counter(self._owners.values())
         # Privilege counts first, and then holding fewer slots.
         claimant_priority = claimant[0], -slot_counts[claimant] - 1
@@ -153,7 +153,7 @@ class CpuBudget:
     async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow function in the callers' worker thread, and charge its CPU time to the budget.
 
-        Each caller has one call at a time, and privileged callers do not wait for the budget. All callers share a
+        Each caller may run one call at a time, and privileged callers do not wait for the budget. All callers share a
         single thread, so they never delay the peer's own threaded work, such as saving a halt.
         """
         is_privileged, caller = claimant

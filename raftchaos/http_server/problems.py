@@ -55,7 +55,9 @@ def _http_exception_response(request: web.Request, error: web.HTTPException) -> 
         response.headers["Allow"] = allowed
         return response
     if isinstance(error, web.HTTPNotFound):
-        return problem_response(NotFound(f"there is no {path} in this API", hint="GET /api/v1/openapi.json lists it"))
+        return problem_response(
+            NotFound(f"there is no {path} in this API", hint="GET /api/v1/openapi.json lists all paths")
+        )
     if error.status >= 400:
         return problem_response(UsageError(f"{error.status}: {error.reason}"), status=error.status)
     return error

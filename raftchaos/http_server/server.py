@@ -33,7 +33,7 @@ _FD_SHARE_DIVISOR: Final = 8
 # 1/16 of the connections is reserved for new ones that have not had time to authenticate.
 _NEW_CONNECTION_DIVISOR: Final = 16
 
-_TLS_REQUIRED_BODY: Final = b"this port speaks TLS: ask https://, not http://\n"
+_TLS_REQUIRED_BODY: Final = b"this port requires TLS: use https://, not http://\n"
 TLS_REQUIRED_RESPONSE: Final = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%b"
     % (len(_TLS_REQUIRED_BODY), _TLS_REQUIRED_BODY)
@@ -118,8 +118,8 @@ class HttpServer:
     def _evict_connections(self, min_count: int) -> None:
         """Close enough connections to admit a new one, and at least `min_count`.
 
-        Unauthenticated connections go first, oldest first, followed by those of the caller that has the most. The
-        newest unauthenticated connections go last, because they may be about to authenticate.
+        Unauthenticated connections go first, oldest first, followed by those of the caller with the most connections.
+        The newest unauthenticated connections go last, because they may be about to authenticate.
         """
         assert self._server is not None
         transports = {
@@ -131,8 +131,8 @@ class HttpServer:
             connection: caller for connection, caller in self._caller_by_connection.items() if connection in transports
         }
         anonymous = [connection for connection in transports if connection not in self._caller_by_connection]
-        first_spared = max(len(anonymous) - _max_connections() // _NEW_CONNECTION_DIVISOR, 0)
-        order = [*anonymous[:first_spared], *eviction_order(self._caller_by_connection), *anonymous[first_spared:]]
+        newest_start = max(len(anonymous) - _max_connections() // _NEW_CONNECTION_DIVISOR, 0)
+        order = [*anonymous[:newest_start], *eviction_order(self._caller_by_connection), *anonymous[newest_start:]]
         excess = len(transports) + 1 - _max_connections()
         for connection in order[: max(excess, min_count)]:
             transports[connection].abort()
@@ -151,7 +151,7 @@ class _ClientErrorFilter(logging.Filter):
         error = record.exc_info[1] if record.exc_info else None
         if isinstance(error, HttpProcessingError):
             # Log only the type, because the message may quote a header that holds a token.
-            log.debug("closed a connection to the API that sent no HTTP: %s", type(error).__name__)
+            log.debug("closed a connection to the API that sent invalid HTTP: %s", type(error).__name__)
             return False
         # Without an errno, the error comes from aiohttp rather than from the kernel.
         if isinstance(error, ConnectionResetError) and error.errno is None:
@@ -169,4 +169,4 @@ def aiohttp_logger() -> logging.Logger:
 
 
 def _log_failed_handshake(address: object, error: BaseException) -> None:
-    log.debug("closed a connection to the API from %s that made no TLS handshake: %s", address, error)
+    log.debug("closed a connection to the API from %s whose TLS handshake failed: %s", address, error)

@@ -1,8 +1,8 @@
 """Validation of callers' documents in worker processes, which are killed if they exceed their limits.
 
 A document can be expensive to validate, and must not stall the main process. The workers are forked by a *fork server*
-that has all modules loaded; `prepare` or the first document starts it. The main process exchanges only length-prefixed
-JSON with the workers.
+that has all modules loaded. The fork server is started by `prepare`, or else when the first document arrives. The main
+process exchanges only length-prefixed JSON with the workers.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Submission(Record, frozen=True):
 
     orchestration: ResolvedOrchestration
     schedule: Schedule | None
-    """The schedule, whose copy of the experiment has only the first step, or None to run the experiment at once."""
+    """The schedule, or None to run the experiment at once. The schedule embeds only the experiment's first step."""
 
 
 class ValidatorPool:
@@ -63,7 +63,7 @@ class ValidatorPool:
 
         Args:
             source: The name of the document in error messages.
-            others: The documents that its steps refer to.
+            others: The documents that the experiment's steps refer to.
 
         Raises:
             InvalidDocument: The document is invalid. See `run_in_worker` for other errors.
@@ -87,7 +87,7 @@ class ValidatorPool:
 
         Raises:
             Busy: The caller's earlier documents, or the load on the machine, delayed the call for too long.
-            TooLarge: The worker exceeded its resource limits, or its result is larger than a command may be.
+            TooLarge: The worker exceeded its resource limits, or its result is larger than a Raft command may be.
         """
         caller_lock = self._caller_locks.setdefault(caller, asyncio.Lock())
         try:
@@ -95,7 +95,7 @@ class ValidatorPool:
                 await caller_lock.acquire()
         except TimeoutError:
             raise Busy(
-                "this peer is still parsing other documents of yours", hint="try again, or use another peer"
+                "this peer is still parsing your earlier documents", hint="try again, or use another peer"
             ) from None
         try:
             async with asyncio.timeout(limits.VALIDATION_TIMEOUT):
@@ -103,13 +103,15 @@ class ValidatorPool:
                     msgspec.json.encode([f"{function.__module__}:{function.__name__}", arguments])
                 )
         except TimeoutError:
-            raise Busy("this machine is too busy to read a document", hint="try again, or use another peer") from None
+            raise Busy(
+                "this machine is too busy to validate a document", hint="try again, or use another peer"
+            ) from None
         finally:
             caller_lock.release()
         if not response:
             raise TooLarge(
-                f"found a document that takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
-                f"{limits.VALIDATION_MEMORY_BYTES >> 20} MiB to read, expected a simpler one"
+                f"the document is too complex: it takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
+                f"{limits.VALIDATION_MEMORY_BYTES >> 20} MiB to validate"
             )
         if response.startswith(STATUS_INTERNAL_ERROR):
             log.error("a document could not be read: %s", response[1:].decode())
@@ -129,7 +131,7 @@ _idle_workers: Final[list[socket.socket]] = []
 
 def prepare() -> None:
     """Start a worker ahead of the first document, without waiting for it."""
-    with contextlib.suppress(OSError):  # The first document tries again and reports the error to its caller.
+    with contextlib.suppress(OSError):  # The first validation retries, and reports the error to its caller.
         _idle_workers.append(_spawn_worker())
 
 

@@ -1,6 +1,7 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
-A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+The *analyst* is the child process that detects anomalies and makes forecasts. A *family* is a Prometheus metric with
+all of its series. The `catalogue` package declares and describes each one.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """A peer's audit trail on disk: a bounded set of rotated, compressed `NUMBER.jsonl` files.
 
 Records are queued as commands are applied, and a worker thread writes them a few times per second, so that nothing
-waits for the disk. If the peer is killed first, replaying the Raft log at its next start produces them again. A *gap*
-line marks records that are lost for good, because a snapshot has replaced that part of the log or the disk has refused
-them.
+waits for the disk. If the peer is killed before a write, the records are produced again when it replays the Raft log at
+its next start. A *gap* line marks records that are lost for good, because a snapshot has replaced that part of the log
+or writing them failed.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class AuditFile:
         self._report_losses(*await asyncio.to_thread(self._write_queued))
 
     async def read(self, after: int | None, limit: int) -> list[AuditLine]:
-        """Return up to `limit` records and gaps, oldest first: those after the index `after`, or else the newest."""
+        """Return up to `limit` lines after the Raft index `after`, oldest first. With None, return the newest lines."""
         await self.flush()
         if after is None:
             return await asyncio.to_thread(self._read_newest, limit)
@@ -107,7 +107,9 @@ class AuditFile:
         if lost_lines:
             self._on_lost(lost_lines)
         if error is not None and not self._failing:
-            log.error("the audit trail in %s lacks lines that could not be written: %s", self._folder, error.strerror)
+            log.error(
+                "the audit trail in %s is missing lines that could not be written: %s", self._folder, error.strerror
+            )
         self._failing = error is not None
 
     # ---- Writing, in the worker thread
@@ -152,7 +154,7 @@ class AuditFile:
     # ---- Files
 
     def _files(self) -> list[Path]:
-        """Return the files, oldest first. If a crash left one both compressed and plain, it is listed once."""
+        """Return the files, oldest first. A file that a crash left both compressed and plain is listed once."""
         paths = sorted(self._folder.glob("[0-9]" * _NUMBER_DIGITS + ".jsonl*"))
         by_number = {path.name[:_NUMBER_DIGITS]: path for path in paths}
         return [path for path in by_number.values() if path.suffix in (".jsonl", _COMPRESSED_SUFFIX)]
@@ -225,7 +227,7 @@ def _decode_lines(lines: Iterable[bytes]) -> Iterator[AuditLine]:
         try:
             decoded = msgspec.json.decode(line, type=AuditLine)
         except msgspec.MsgspecError as error:
-            log.warning("a line of the audit trail was damaged, and is left out: %s", error)
+            log.warning("skipped a damaged line of the audit trail: %s", error)
         else:
             yield decoded
 

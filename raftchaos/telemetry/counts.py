@@ -50,7 +50,7 @@ class PeerCounters(Meter):
         increment(self.injections, fault, 1)
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Count the requests, connections or other units that an ended fault has affected on this node."""
+        """Count the requests, connections or other units that a finished fault affected; `touched` is their number."""
         increment(self.effects, fault, max(touched, 0))
 
     def revert_failed(self, fault: str) -> None:
@@ -71,7 +71,7 @@ class PeerCounters(Meter):
         self.audit_lost += lines
 
     def committed(self, seconds: float) -> None:
-        """Record the time from a proposal of this peer until it was applied here."""
+        """Record the time from when this peer proposed a command until it applied the command."""
         self.commit_durations.observe(seconds)
 
     def snapshot_made(self, seconds: float) -> None:
@@ -102,5 +102,5 @@ class PeerCounters(Meter):
 
 
 def increment(counters: dict[str, int], label_value: str, amount: int) -> None:
-    """Add `amount` to the counter of a label value, or to that of `OTHER` if the value has none."""
+    """Add `amount` to the counter for a label value. Unknown label values are counted as `OTHER`."""
     counters[label_value if label_value in counters else OTHER] += amount

@@ -49,12 +49,12 @@ def histograms(name: str, values: Mapping[Sequence[str], FixedBucketHistogram]) 
 
 
 def histogram_from_ms(name: str, histogram_ms: LogHistogram) -> Family:
-    """Return an unlabeled histogram in seconds, from one that another process has recorded in milliseconds."""
+    """Return an unlabeled histogram in seconds, converted from another process's histogram in milliseconds."""
     return histograms_from_ms(name, {(): histogram_ms})
 
 
 def histograms_from_ms(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
-    """Return a family of histograms in seconds, from one in milliseconds for each combination of label values."""
+    """Return a family of histograms in seconds, given a millisecond histogram per combination of label values."""
     metric_family = _empty_histogram(name)
     bounds = BY_NAME[name].buckets
     for labels, histogram_ms in values.items():

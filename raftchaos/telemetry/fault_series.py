@@ -25,7 +25,8 @@ from raftchaos.telemetry.families import (
 )
 from raftchaos.telemetry.source import MetricsSource
 
-# The drift check marks each fault on which the undo journal and the machine disagree. No mark means that they agree.
+# The drift check marks each fault on which the undo journal (the record of faults that should be active) and the
+# machine disagree. An empty mark means that they agree.
 _MARKS_OF_WANTED_FAULTS = ("", ObservedFault.MISSING, ObservedFault.UNREADABLE)
 _MARKS_OF_OBSERVED_FAULTS = ("", ObservedFault.LEFT_OVER)
 

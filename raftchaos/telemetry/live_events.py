@@ -44,7 +44,7 @@ class LiveEvents:
     def on_event(self, event: Event, state: ClusterState) -> None:
         """Count and log an event, given the state after it."""
         self._meter.event(event.type)
-        if event.type is not EventType.RUN_STATUS:  # The node of a run logs its status changes.
+        if event.type is not EventType.RUN_STATUS:  # A run's status is logged by the node that executes it.
             with log_context(task=event.task):
                 log.info("%s", _format_event(event))
         if event.type is EventType.RUN_STATUS and event.run and event.data.get("to") in _FINAL_RUN_STATUSES:
@@ -63,8 +63,8 @@ class LiveEvents:
     def _on_run_ended(self, run: RunId, state: ClusterState) -> None:
         """Count the run's step if it has just failed or ended.
 
-        A step may have hundreds of runs. Until they have all ended, only this run's slot (see `slot_of`) is
-        examined.
+        A step may have hundreds of runs. Until they have all ended, only this run's slot is examined. A *slot* is one
+        place where the step must run, usually a node, with all attempts made there.
         """
         task = state.tasks.get(run.task)
         step = (run.iteration, run.step)

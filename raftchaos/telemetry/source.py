@@ -65,7 +65,7 @@ class MetricsSource(Protocol):
 
     @property
     def fault_look(self) -> DriftReport:
-        """The latest drift check, which compares the undo journal with the faults that are really active."""
+        """The latest drift check, which compares the recorded faults with those that are really active."""
         ...
 
     def health_score(self) -> HealthScore | None: ...

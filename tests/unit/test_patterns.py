@@ -16,9 +16,9 @@ from raftchaos.safe_regex import Glob, TextTooLongError, matches_shell_pattern, 
     ("pattern", "told"),
     [
         ("a(?=b)", "(?=: look-arounds"), ("(?<!a)b", "(?<!: look-arounds"), (r"(a)\1", r"\1: back-references"),
-        ("(?P<x>a)(?P=x)", "(?P: back-references"), ("a++", "++: no pattern backtracks"), (r"ok\Z", r"\Z: the end"),
+        ("(?P<x>a)(?P=x)", "(?P: back-references"), ("a++", "++: possessive match"), (r"ok\Z", r"\Z: the end"),
         ("(?x)a", "(?x: only the flags"), ("(a", "missing )"), (r"\pL{900}", "too large"),
-        ("\ud800", "half a character"),
+        ("\ud800", "incomplete Unicode character"),
         ("a|b", ""), (r"(?i)\d+$", ""),
     ],
 )  # fmt: skip
@@ -37,7 +37,7 @@ def test_the_end_of_a_text_may_have_a_line_break() -> None:
 
 def test_a_text_that_is_too_long_for_a_pattern_is_not_searched_to_its_end() -> None:
     large, text = "a[ab]{900}c", "ab" * 50_000
-    with pytest.raises(TextTooLongError, match="of which only"):
+    with pytest.raises(TextTooLongError, match="only the first"):
         search(large, text)
     assert search(large, "a" * 901 + "c" + text)
     with pytest.raises(TextTooLongError):

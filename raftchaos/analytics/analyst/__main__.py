@@ -1,6 +1,7 @@
 """The entry point of the analyst process, `python -m raftchaos.analytics.analyst`. Only a peer starts it.
 
-The process saves its recording and exits when the main process closes the socket or dies.
+The *analyst* is the child process that records and analyzes metrics. It saves its recording and exits when the main
+process closes the socket or dies.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from raftchaos.analytics.analyst.niceness import lower_own_priority
 def main() -> int:
     """Run until the main process disconnects, and return the exit code."""
     parser = argparse.ArgumentParser(prog="raftchaos.analytics.analyst", description="the analyst of a raftchaos peer")
-    parser.add_argument("--socket", required=True, type=int, help="number of an open, connected socket")
+    parser.add_argument("--socket", required=True, type=int, help="file descriptor of an open, connected socket")
     parser.add_argument("--data-dir", required=True, type=Path)
     parser.add_argument("--node", required=True)
     arguments = parser.parse_args()
@@ -40,7 +41,8 @@ def prepare() -> None:
 
 
 if __name__ == "__main__":
-    # Skip Python's cleanup. When a peer dies, it would take tens of milliseconds of CPU time from other peers on the
+    # Skip Python's cleanup. When a peer dies, that cleanup would take tens of milliseconds of CPU time from other peers
+    # on the
     # same host while they elect a leader.
     code = main()
     logging.shutdown()

@@ -35,7 +35,7 @@ def run(socket_number: int, data_dir: Path, node: str) -> int:
             try:
                 serve(service, sock, clock, HostSampler(data_dir))
             except FrameError as error:
-                log.error("the analyst ends and will be replaced: %s", error)
+                log.error("the analyst is exiting and will be restarted: %s", error)
         service.save()
     except RaftchaosError as error:
         log.error("%s", error)
@@ -72,5 +72,5 @@ def encode_reply(reply: QueryResult | QueryFailure) -> bytes:
     data = encode_frame(reply)
     if len(data) <= limits.MAX_ANALYST_MESSAGE_BYTES:
         return data
-    message = f"found a response of {len(data)} bytes, expected a shorter range or longer steps"
+    message = f"the response is too large ({len(data)} bytes); use a shorter time range or longer steps"
     return encode_frame(QueryFailure(reply.number, UsageError.spec.code, message))

@@ -1,9 +1,9 @@
-"""The analyst's CPU priority: low for background work, and normal while a query is pending.
+"""The CPU priority of the analyst process: low for background work, and normal while a query is pending.
 
 Queries matter most when the host is busy. A session leader such as the analyst gets its share of the CPU from the
-niceness of its autogroup rather than its own (see sched(7)), so both are set. Any process may restore the autogroup's
-niceness, but only a privileged one may restore its own. An unprivileged analyst therefore does not apply `NICENESS` to
-itself.
+niceness of its autogroup rather than its own (see sched(7)), so both are set. Any process may lower its autogroup's
+niceness again, but only a privileged process may lower its per-process niceness. An unprivileged analyst therefore
+applies `NICENESS` only to its autogroup.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def lower_own_priority() -> None:
 
 
 def set_priority(pid: int, *, low: bool) -> None:
-    """Give the analyst process `pid` low or normal priority. Does nothing if it is forbidden or the process is gone."""
+    """Give the analyst process `pid` low or normal priority. Errors, such as a missing permission, are ignored."""
     increment = NICENESS if low else 0
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, pid, min(_MAX_NICENESS, os.nice(0) + increment))

@@ -1,7 +1,7 @@
 """The messages between the main process and the analyst.
 
 The *analyst* is the child process that records and analyzes metrics. The main process sends it updates, which get no
-reply, and queries. It sends back the replies and a periodic `AnalystReport`.
+reply, and queries. The analyst sends back the replies and a periodic `AnalystReport`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class TrafficUpdate(Record, frozen=True, tag=True):
 
     bucket: bytes
     from_load: bool = False
-    """Whether the requests came from a load. Otherwise they went through the proxies."""
+    """Whether raftchaos generated the requests as load. Otherwise they went through the proxies."""
 
 
 class ClusterEvent(Record, frozen=True, tag=True):

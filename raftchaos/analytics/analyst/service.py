@@ -1,7 +1,7 @@
 """The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries.
 
-The *analyst* is the child process in which a peer runs all of its statistics. This module has its logic, and `loop`
-connects it to the main process.
+The *analyst* is the child process in which a peer runs all of its statistics. This module has the analyst's logic, and
+`loop` connects it to the main process. An *insight* is a forecast for half an hour ahead.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ log = logging.getLogger("raftchaos.analytics")
 SAVE_INTERVAL_SECONDS: Final = 60.0
 FORECAST_INTERVAL_SECONDS: Final = 300.0
 CLOCK_JUMP_SECONDS: Final = 60.0
-"""The clock is checked at least once per second, so a larger difference between two checks means that it jumped."""
+"""The clock is checked at least once per second, so a difference larger than this means that it jumped."""
 _MAX_REPORTED_ANOMALIES: Final = 20
 _FORECAST_ERROR_WINDOW: Final = 20
 """The reported forecast error is the median over this many of the newest insights."""
@@ -81,20 +81,20 @@ class AnalystService:
         self._detection_delays = LogHistogram()
         engine = self._engine
         analytics = self._analytics
-        envelope = self._envelope
+        common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
             "anomalies": lambda since: Anomalies(
-                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.start_time, **envelope()
+                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.start_time, **common_fields()
             ),
-            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **envelope()),
-            "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **envelope()),
-            "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **envelope()),
+            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **common_fields()),
+            "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **common_fields()),
+            "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **common_fields()),
             "decomposition": lambda **arguments: DecompositionAnswer(
-                decomposition=engine.decompose(**arguments), **envelope()
+                decomposition=engine.decompose(**arguments), **common_fields()
             ),
-            "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **envelope()),
-            "insights": lambda: Insights(insights=tuple(engine.insights()), **envelope()),
-            "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **envelope()),
+            "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **common_fields()),
+            "insights": lambda: Insights(insights=tuple(engine.insights()), **common_fields()),
+            "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
 
     def handle_message(self, message: FromMain) -> QueryResult | QueryFailure | None:
@@ -136,7 +136,7 @@ class AnalystService:
         try:
             self._report = self._analyze(now)
         except Exception:  # A bug in one analysis must not stop the recording.
-            log.exception("the finished minutes could not be analysed")
+            log.exception("could not analyze the completed minutes")
         return self._report
 
     def save(self) -> None:
@@ -145,11 +145,11 @@ class AnalystService:
         try:
             storage.save(self._analytics, self._folder)
         except RaftchaosError as error:
-            log.error("the recording is not saved: %s", error)
+            log.error("could not save the recording: %s", error)
 
     # ---- Internals
 
-    def _envelope(self) -> dict[str, Any]:
+    def _common_fields(self) -> dict[str, Any]:
         """Return the fields that every answer shares; see `AnalyticsResponse`."""
         return {"node": self._node, "now_ms": int(self._clock.wall() * 1000)}
 

@@ -90,7 +90,9 @@ class AnalystProcess(ChildProcess):
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         data = encode_frame(Query(number, self._clock.boot() + timeout, operation, fields))
         if len(data) > limits.MAX_ANALYST_MESSAGE_BYTES:
-            raise TooLarge(f"{operation!r} is too large: found {len(data)} bytes", hint="request a shorter time range")
+            raise TooLarge(
+                f"the query {operation!r} is too large ({len(data)} bytes)", hint="request a shorter time range"
+            )
         try:
             async with asyncio.timeout(timeout), caller_lock:
                 self._pending_queries[number] = future

@@ -4,10 +4,10 @@ Each service reports a *degradation* at equal steps, such as its error ratio or 
 *onset* is the first of two consecutive measured steps with a robust z-score (from the median and the median absolute
 deviation of its history) above 6.
 
-A degraded service is *linked* to the service, with an onset at most 24 steps earlier, that it follows best. This is
-measured by the Pearson correlation of their standardized series at a lag close to the difference of the onsets, and
-must be at least 0.6. A chain of three or more services is a cascade, and is reported as a path with its lags.
-Correlation does not prove causation, so the order of the onsets is part of the evidence.
+A degraded service is *linked* to its best-correlated *predecessor*, a service whose onset was at most 24 steps earlier.
+The Pearson correlation of their standardized series, at a lag close to the difference of the onsets, must be at least
+0.6. A chain of three or more services is a cascade, and is reported as a path with its lags. Correlation does not prove
+causation, so the order of the onsets is part of the evidence.
 """
 
 from __future__ import annotations

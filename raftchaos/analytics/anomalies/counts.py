@@ -56,7 +56,7 @@ DISPERSION_SAFETY_FACTOR: Final = 1.1
 CLIP_DEVIATIONS: Final = 4.0
 """Counts are clipped at this many standard deviations before they are learned."""
 _MAX_SQUARED_Z_SCORE: Final = 25
-"""A window that is more than five standard deviations off does not update its dispersion."""
+"""A window whose sum is more than five standard deviations from its mean does not update its dispersion."""
 _MIN_MEAN: Final = 1e-3
 """Expected counts are kept positive, because they are used as divisors."""
 

@@ -2,14 +2,16 @@
 
 A *surprise* is -log10 of a tail probability (see `tail_score`). Each reading gets one for each sense of "unusual":
 
-- *season*: the reading is far from the median for this time of day, or of the week if that has predicted better. The
-  last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large brief one.
+- *season*: the reading is far from the median for this time of day, or for this time of week if the weekly median has
+  been more accurate. The last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large
+  brief one.
 - *range*: the reading is outside the range of all earlier readings.
 - *novelty*: the last 2 and 3 readings, robustly scaled, are far from their nearest neighbor among the earlier
   subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998).
 
-An alarm is raised when the sum reaches a threshold, unless another alarm was raised shortly before. Each alarm also
-raises the threshold for a while, so that a permanent change is reported once instead of forever.
+An alarm is raised when the sum of the three surprises reaches a threshold, unless another alarm was raised shortly
+before. Each alarm also raises the threshold for a while, so that a permanent change is reported once instead of
+forever.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ class DetectorConfig:
     threshold_boost: float = 0.35
     """The fraction by which an alarm raises the threshold."""
     boost_decay_readings: float = 300.0
-    """The number of readings in which that increase decays to 1/e."""
+    """The number of readings in which the threshold's increase decays to 1/e."""
     history_size: int = DEFAULT_HISTORY_SIZE
     """The number of past readings that are kept."""
     residual_windows: tuple[int, ...] = (2, 4, 8)
@@ -65,8 +67,9 @@ class SeasonalResidual:
     """Computes the difference between a reading and the seasonal median for its time.
 
     The daily median covers this quarter hour and the two adjacent ones, with the last 30 readings of each. The weekly
-    median does the same with hours and 48 readings. It is used while its mean absolute error over about the last 2,000
-    readings is at least 10% smaller. The residual is 0 until the daily median has 12 readings.
+    median covers this hour of the week and the two adjacent ones, with 48 readings each. The weekly median is used
+    while its mean absolute error over about the last 2,000 readings is at least 10% smaller than the daily median's.
+    The residual is 0 until the daily median has 12 readings.
     """
 
     ERROR_DECAY_READINGS = 2_000
@@ -114,7 +117,7 @@ class RobustScaler:
 
 
 class NearestNeighborDistance:
-    """Computes the Euclidean distance from the last k values to the most similar earlier k, for several k.
+    """Computes the Euclidean distance from the last k values to the most similar earlier subsequence, for several k.
 
     This is the left matrix profile of the stream, without z-normalization.
     """

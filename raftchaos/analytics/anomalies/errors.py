@@ -1,9 +1,9 @@
 """Detects error rates that are unusually or unacceptably high, with one-sided binomial tests.
 
 Given k errors among n requests in the last 1, 5 or 15 minutes and a usual error rate p, the p-value is
-P(Binomial(n, p) >= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. This is the
-mean of (k - n p)² / (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott, Annals of
-Statistics 12, 1984). A second test compares the rate with a fixed limit.
+P(Binomial(n, p) >= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. The design
+effect is the mean of (k - n p)² / (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott,
+Annals of Statistics 12, 1984). A second test compares the rate with a fixed limit.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ MIN_USUAL_RATE: Final = 1e-4
 _ANOMALOUS_MINUTE_WEIGHT: Final = 0.1
 """Anomalous minutes still affect the baseline a little, so that a permanent change eventually becomes usual."""
 _MAX_CHI_SQUARED_FACTOR: Final = 25
-"""A minute adds at most this multiple of the design effect to its estimate, which is five standard deviations."""
+"""A minute's χ² value is capped at this multiple of the design effect, which equals five standard deviations."""
 
 
 def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
@@ -110,7 +110,8 @@ class ErrorRateDetector:
         current_errors, current_requests = _sums(recent[-min(minutes, CURRENT_MINUTES) :])
         current_rate = current_errors / current_requests
 
-        # In both tests, the errors are over once the latest minutes show less than half of the window's increase.
+        # In both tests, the incident counts as over once the latest minutes show less than half of the window's
+        # increase.
         p_value = 1.0
         is_elevated = self._minutes >= WARMUP_MINUTES and rate >= MIN_REPORTED_RATE and rate > usual_rate
         if is_elevated and current_rate - usual_rate >= (rate - usual_rate) / 2:

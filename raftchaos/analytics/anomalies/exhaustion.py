@@ -50,7 +50,8 @@ class Crossing:
 def trend_crossing(series: Series, limit: float) -> Crossing | None:
     """Return when the Theil-Sen trend of a series reaches `limit`.
 
-    Return None if the trend does not rise significantly, or needs longer than the series' own duration.
+    Return None if the trend does not rise significantly, or if reaching the limit would take longer than the series'
+    own duration.
     """
     values = _block_means(series.values[~np.isnan(series.values)])
     count = len(values)
@@ -128,7 +129,7 @@ class ExhaustionDetector:
         self._count += 1
 
     def _find_crossing(self) -> tuple[Crossing, int] | None:
-        """Return the crossing that the shortest possible window predicts, and that window's length in minutes."""
+        """Return the predicted crossing from the shortest window that has one, and that window's length in minutes."""
         values = self._buffer[max(0, self._count - DAY_MINUTES) : self._count]
         for length in WINDOW_MINUTES:
             if len(values) < length:

@@ -25,28 +25,28 @@ MAX_CLOSED_INCIDENTS: Final = 1_000
 
 SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
     AnomalyType.EVENT_SPIKE: (
-        "check which event, endpoint or client has grown",
-        "look for retries: they follow errors and timeouts",
+        "check which event type, endpoint or client accounts for the increase",
+        "look for retries, which often follow errors and timeouts",
     ),
     AnomalyType.UNEXPECTED_QUIET: (
-        "check that what sends the events runs and reaches its target",
+        "check that the source of the events is running and can reach its target",
         "look for a deployment or a routing change at that time",
     ),
     AnomalyType.LATENCY: (
         "compare with CPU, disk and connection saturation on the same node",
-        "check whether the services behind it became slow first",
+        "check whether the service's dependencies became slow first",
     ),
     AnomalyType.HIGH_ERROR_RATE: (
         "check which statuses and endpoints fail",
-        "roll back the last deployment, if it began then",
+        "roll back the last deployment if the errors began with it",
     ),
     AnomalyType.RESOURCE_EXHAUSTION: (
-        "free or add capacity before it runs out",
-        "check which process uses it: `raftchaos node show` names the node",
+        "free or add capacity before the resource runs out",
+        "check which process uses the resource; `raftchaos node show` describes the node",
     ),
     AnomalyType.CASCADING_FAILURE: (
         "start with the first service of the path",
-        "shed load or open circuit breakers between it and the second",
+        "shed load or open circuit breakers between the first two services of the path",
     ),
 }
 

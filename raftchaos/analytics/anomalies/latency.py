@@ -1,12 +1,12 @@
 """Detects latency that is higher than usual for the time of day.
 
 The detector works on logarithms, because latency grows by factors. A minute's *residual* is its log latency minus the
-seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one, or
-the last hour during the first day. The means of the last 1, 3 and 10 residuals each get a *surprise*, -log10 of
-their tail probability (see `tail_score`). The largest surprise decides whether there is an alarm.
+seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one,
+except on the first day, when it covers the last hour. The means of the last 1, 3 and 10 residuals each get a
+*surprise*, -log10 of their tail probability (see `tail_score`). The largest surprise decides whether there is an alarm.
 
 Nothing is learned during an alarm, so a second incident is as surprising as the first. Once an alarm has lasted an
-hour, the detector starts to learn the new level as usual.
+hour, the detector starts to learn the new level as the normal one.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ SURPRISE_THRESHOLD: Final = 5.3
 EXPONENTIAL_PRIOR_WEIGHT: Final = 50
 """The weight, in observations, of the prior for an exponential tail. A fit to few values is unreliable."""
 MIN_SLOWDOWN_FACTOR: Final = 1.2
-"""The smallest noticeable slowdown. An alarm ends when the latest minute shows less than half of it."""
+"""The smallest noticeable slowdown. An alarm ends when the latest minute shows less than half this slowdown."""
 INITIAL_BASELINE_MINUTES: Final = 60
 """The number of recent minutes that define the usual latency during the first day."""
 RELEARN_AFTER_MINUTES: Final = 60
-"""After an alarm has lasted this long, its minutes are learned as usual."""
+"""After an alarm has lasted this long, its minutes are added to the baseline."""
 
 
 class LatencyDetector:

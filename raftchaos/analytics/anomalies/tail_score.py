@@ -33,7 +33,7 @@ class TailSurprise:
     Up to the 95% quantile, the surprise is empirical: `-log10((r + 1) / (m + 1))`, where r of the m stored numbers are
     at least as large. Above it, the peaks-over-threshold method fits a generalized Pareto distribution to the excesses,
     using probability-weighted moments (J. Hosking & J. Wallis, Technometrics 29, 1987). The fitted shape is shrunk
-    toward the exponential distribution, as if `prior` more excesses had supported that.
+    toward the exponential distribution, as if `prior` additional excesses had been exponential.
     """
 
     __slots__ = ("_history", "_prior")

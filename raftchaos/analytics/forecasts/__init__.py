@@ -9,8 +9,8 @@ The method is STL + ARIMA (Hyndman & Athanasopoulos, "Forecasting: Principles an
 - The *seasonally adjusted series* is the series minus its seasonal components. `arima` fits a model to it.
 - A *forecast* is the ARIMA forecast plus the last cycle of each seasonal component, for *horizon* steps. `model` puts
   these parts together, and works on logarithms if the series varies in proportion to its level.
-- A *backtest* forecasts the last third of the series from the first two. Its errors, measured in predicted standard
-  deviations, are called *scores*. `backtest` uses them to widen intervals that would otherwise be too narrow.
+- A *backtest* forecasts the last third of the series from the first two thirds. Its errors, measured in predicted
+  standard deviations, are called *scores*. `backtest` uses them to widen intervals that would otherwise be too narrow.
 - An *insight* is the end of a forecast, with the probability of exceeding a limit and a recommendation.
 
 `model_cache` reuses a fitted model as new readings arrive. `results` converts arrays into the types of the API, and

@@ -24,8 +24,8 @@ MAX_READINGS: Final = 1_000
 _ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
 _MAX_DIFFERENCES: Final = 2
 _KPSS_ALPHA: Final = 0.05
-_MIN_KPSS_READINGS: Final = 8  # fewer cannot reject stationarity at 5 %
-_READINGS_PER_PARAMETER: Final = 4  # a model with fewer is not tried
+_MIN_KPSS_READINGS: Final = 8  # fewer readings cannot reject stationarity at 5 %
+_READINGS_PER_PARAMETER: Final = 4  # a model with fewer readings per parameter is not tried
 _MAX_ITERATIONS: Final = 30  # an optimizer that needs more is on a flat ridge of the likelihood
 _MAX_INVERSE_AR_ROOT: Final = 0.999  # closer to the unit circle, the likelihood is numerically unreliable
 _ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
@@ -203,7 +203,7 @@ def fit_arima(values: Floats, order: Order) -> Arima:
 
 
 def _parameter_count(order: Order) -> int:
-    return order.p + order.q + int(order.constant) + 1  # the last is the variance
+    return order.p + order.q + int(order.constant) + 1  # the 1 counts the variance
 
 
 def _aicc(log_likelihood: float, readings: int, parameters: int) -> float:

@@ -30,11 +30,11 @@ Without it, a constant training part would make every score infinite, and the in
 def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int) -> Floats:
     """Return the scores, |error| / predicted standard deviation, of forecasts within the last third of a series.
 
-    The seasons and the coefficients are estimated again from the readings before that third; only the order of `arima`
-    has seen all of them.
+    The seasons and the coefficients are estimated again from the readings before that third; only the model order (p,
+    d, q) was chosen with the whole series.
 
     Args:
-        values: Shape (n,), without gaps, on the scale of the model. More than `readings_needed` for every period.
+        values: Shape (n,), without gaps, on the scale of the model. n must exceed `readings_needed` for every period.
         periods: The periods of the model, in steps.
         arima: The model that was fitted to the whole seasonally adjusted series.
         horizon: The number of steps to forecast from each origin.

@@ -1,4 +1,8 @@
-"""Splits a series into trend, seasonal components and remainder with STL and MSTL of statsmodels."""
+"""Splits a series into trend, seasonal components and remainder with STL and MSTL of statsmodels.
+
+STL is the seasonal-trend decomposition using LOESS, and MSTL extends it to several seasons. A *season* repeats every
+*period* steps. Each repetition is a *cycle*, and a position within the cycle is a *phase*.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ _SHARP_CONSISTENCY: Final = 2.0  # times the variation between cycles; an event 
 _MAX_EFFECTIVE_CYCLES: Final = 6  # about as many as the seasonal window of STL averages at the end of a series
 _PERIOD_TOLERANCE: Final = 0.01  # rounding may change a period this much, so that 365 days are 12 months or 52 weeks
 _LOWESS_SHARE: Final = 0.3  # the fraction of a non-seasonal series that each local fit of its trend uses
-_LOWESS_EVALUATIONS: Final = 100  # interpolated in between, for the same reason as above
+_LOWESS_EVALUATIONS: Final = 100  # LOWESS is interpolated between these points, which makes it linear in time
 _MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
 
 
@@ -214,7 +218,8 @@ def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
 def _lowess(values: Floats) -> Floats:
     from statsmodels.nonparametric.smoothers_lowess import lowess
 
-    # No robustness passes: if most readings are equal, as error counts are, they reject all others as outliers.
+    # Skip the robustness passes: if most readings are equal, as error counts often are, such passes reject all other
+    # readings as outliers.
     positions = np.arange(len(values), dtype=np.float64)
     delta = len(values) / _LOWESS_EVALUATIONS
     share = max(_LOWESS_SHARE, min(1.0, _MIN_LOWESS_POINTS / len(values)))
@@ -243,7 +248,7 @@ def _smooth_season(season: Floats, remainder: Floats, period: int) -> Floats:
 
 
 def _moving_average(season: Floats, period: int, margin: int) -> Floats:
-    """Average each value with `margin` neighbors on each side. The ends are continued with their own cycles."""
+    """Average each value with `margin` neighbors on each side. The ends are padded periodically."""
     padded = np.concatenate([season[period - margin : period], season, season[-period : -period + margin]])
     width = 2 * margin + 1
     return np.convolve(padded, np.full(width, 1 / width), mode="valid")

@@ -23,7 +23,7 @@ _MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe 
 _ALIGNMENT_MARGIN: Final = 0.01  # a step of whole seconds is preferred unless another fits the times this much better
 _MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about a third of a step or more
 _DAY: Final = 86_400
-_MAX_START_OFFSET: Final = 0.1  # steps: the grid starts at the first reading if that is this close to the others' phase
+_MAX_START_OFFSET: Final = 0.1  # steps: the grid starts at the first reading if it is off the grid by at most this
 
 
 @dataclass(frozen=True, eq=False)
@@ -99,9 +99,10 @@ def fill_gaps(series: Series) -> FilledSeries:
 def _sampling_interval(times: Floats) -> float:
     """Return the usual number of seconds between two or more distinct, ascending times.
 
-    Gaps and periods with another rate are ignored. The median of the other distances suits a timer, even with extra
-    readings in between. Their mean suits months, and a clock that is slightly off. The one that fits better is used.
-    If neither fits, the nearest divisor of a day is as good, and lets a daily season be a whole number of steps.
+    Gaps and periods with another sampling rate are ignored. The median of the remaining distances suits readings taken
+    by a timer, even with extra readings in between. The mean distance suits monthly readings, and a clock that runs
+    slightly fast or slow. Whichever fits better is used. If neither fits, the nearest divisor of a day is used, which
+    lets a daily season be a whole number of steps.
     """
     distances = np.diff(times)
     usual = distances[np.round(distances / np.quantile(distances, 0.5, method="higher")) == 1]

@@ -101,7 +101,7 @@ class ForecastModel:
     log_scale: bool
     """Whether `seasonal` and `arima` describe the logarithms of the readings."""
     seasonal: dict[int, Floats]
-    """The seasonal components by period. They start with `history`, and end where it ended at the time of the fit."""
+    """The seasonal components by period. They cover `history` as it was at the time of the fit."""
     arima: Arima
     scores: Floats
     failures: dict[Order, str]
@@ -189,7 +189,8 @@ def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
 def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
     """Return the seasonal components of those candidate periods that are worth removing.
 
-    Strength is a share of the variance, to which a short event adds little however clearly it recurs.
+    A season is kept if it is strong or has a recurring jump. The second test is needed because strength is a share of
+    the variance, to which a short event adds little, however clearly it recurs.
     """
     periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
     if not periods:

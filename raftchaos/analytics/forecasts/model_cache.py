@@ -19,7 +19,7 @@ from raftchaos.analytics.forecasts.imputation import fill_gaps
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction, fit_model
 from raftchaos.analytics.series import Floats, Series
 
-_MAX_SCORES: Final = 1_000  # about as many as a backtest yields, so that neither outweighs the other
+_MAX_SCORES: Final = 1_000  # about as many as a backtest yields, so live and backtest scores weigh the same
 _MAX_PENDING: Final = 64  # forecasts that wait for their readings; bounds the memory
 _DRIFT_WINDOW: Final = 20  # recent forecasts that the drift test looks at
 _DRIFT_ALPHA: Final = 1e-4  # strict, because the test is repeated at every update
@@ -42,7 +42,8 @@ class CachedModel:
 
     Pass the latest window of the metric to `update`. Readings that have left the window are remembered, so a daily
     season can be detected although a peer stores only two days of minutes. The model is fitted again when the series
-    has grown or the errors have become too large. Until then, the errors of its forecasts calibrate its intervals.
+    has grown or the errors have become too large. Between fits, the errors of the model's forecasts calibrate its
+    prediction intervals.
     """
 
     def __init__(self, horizon: int, periods: Sequence[int] | None = None) -> None:
@@ -62,7 +63,7 @@ class CachedModel:
         """Forecast the steps after the last reading of `window`.
 
         Raises:
-            UsageError: As `fit_model`.
+            UsageError: See `fit_model`.
         """
         series = window
         if self.model is not None:

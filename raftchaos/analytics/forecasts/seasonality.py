@@ -1,4 +1,4 @@
-"""Detects the periods of a series, which STL has to be given.
+"""Detects the periods of a series, which seasonal decomposition (STL) needs as input.
 
 Candidates come from the calendar or from the periodogram, and each must pass a significance test: an F test for a
 smooth curve or, for the calendar only, a binomial test for a short event such as a nightly job.
@@ -32,8 +32,8 @@ def find_periods(series: Series) -> tuple[int, ...]:
     """Return the periods of a series in steps, shortest first. The series may have gaps; the result may be empty.
 
     Hour, day and week are tested first, each on what the shorter ones leave unexplained. A calendar period is skipped
-    if whole steps drift away from it by half a step or more over the series. Only if none is significant are the peaks
-    of the periodogram tested.
+    if whole steps drift away from it by half a step or more over the series. The peaks of the periodogram are tested
+    only if no calendar period is significant.
     """
     residuals = detrended(series.values)
     periods: list[int] = []
@@ -54,14 +54,15 @@ def find_periods(series: Series) -> tuple[int, ...]:
 def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> bool:
     """Test whether the values jump at the same phase of most cycles, as they do when a scheduled job starts.
 
-    Such an event can be too short for the `MAX_KNOTS` points of the F test; for periods that these resolve, the answer
-    is False. If jumps came at random times, their number at one phase would be binomial. The probability that any phase
-    collects as many as the best one is bounded by the sum over the phases (Bonferroni).
+    Such an event can be too short for the `MAX_KNOTS` points of the F test; for periods of at most `MAX_KNOTS` steps,
+    the F test suffices and this function returns False. If jumps came at random times, their number at one phase would
+    be binomial. The probability that any phase collects as many as the best one is bounded by the sum over the phases
+    (Bonferroni).
 
     Args:
         values: Shape (n,); NaN marks a gap.
         period: The length of a cycle in steps.
-        shorter_period: A period that is already known. Jumps may prefer its phases without being evidence for `period`.
+        shorter_period: A period that is already known. Jumps that it explains are not evidence for `period`.
     """
     from scipy.stats import binom
 

@@ -89,7 +89,7 @@ def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
     unexpected = "different" if insight.low == insight.high else " or ".join(unexpected_ranges)
     return (
         f"No action needed: {insight.metric} should be about {insight.predicted:.4g} in {horizon}. "
-        f"If it is {unexpected}, check its anomalies and recent changes."
+        f"If it turns out {unexpected}, check its anomalies and recent changes."
     )
 
 

@@ -73,8 +73,8 @@ class Ring:
     def claim_slot(self, at: float, present: float) -> int | None:
         """Return the slot for time `at`, or None if that time is outside the retained range.
 
-        If the slot holds an older bucket, it is cleared. So is a bucket that is more than
-        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since a wrong clock must have written it.
+        The slot is cleared if it holds an older bucket. It is also cleared if its bucket is more than
+        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since a wrong clock must have written that bucket.
         """
         number = int(at // self.step)
         slot = number % self.size
@@ -129,7 +129,7 @@ class Ring:
         Args:
             slot: The position of the time bucket in the ring.
             names: The dimension, name and event column of every name.
-            owners: The endpoint name of each histogram owner.
+            owners: The name of each endpoint that has a histogram, by serial number.
         """
         number = int(self.numbers[slot])
         traffic = TrafficBucket(number * self.step, self.step)
@@ -160,10 +160,10 @@ class Ring:
     def restore(self, data: Any) -> None:
         """Restore a snapshot. Raises ValueError, KeyError, TypeError or DataCorrupt if it is invalid."""
         if data["step"] != self.step:
-            raise ValueError(f"buckets of {data['step']!r} s in place of {self.step} s")
+            raise ValueError(f"found buckets of {data['step']!r} s, expected {self.step} s")
         used = np.array(data["used"], dtype=np.int64)
         if used.ndim != 1 or not ((used >= 0) & (used < len(self.counts))).all():
-            raise ValueError("columns that do not exist")
+            raise ValueError("the snapshot refers to columns that do not exist")
         decompress_into(self.numbers, data["numbers"])
         counts = np.zeros((len(used), self.size), dtype=self.counts.dtype)
         decompress_into(counts, data["counts"])

@@ -88,10 +88,11 @@ def _decay_factor(seconds: float) -> float:
 
 
 class NameTable:
-    """Assigns IDs from 1 to at most `capacity` names. Further names share the ID 0, which is OTHER.
+    """Assigns IDs, starting at 1, to at most `capacity` names. Further names share the ID 0, which is OTHER.
 
-    A name without events for an hour gives up its ID to a name that was rejected because the table was full. `serials`
-    are never reused, so they distinguish a name from earlier holders of its ID.
+    A name without events for an hour gives up its ID to a name that was rejected because the table was full. Each name
+    also gets a serial number. Serial numbers are never reused, so they distinguish a name from earlier holders of its
+    ID.
     """
 
     def __init__(self, capacity: int, last_event_times: Floats, on_evict: Callable[[int], None]) -> None:
@@ -152,7 +153,7 @@ class NameTable:
     def restore(self, entries: list[tuple[str, int, float]]) -> None:
         """Restore a snapshot. Raises ValueError if it is invalid."""
         if len(entries) > self._capacity or len({name for name, _, _ in entries}) != len(entries):
-            raise ValueError(f"{len(entries)} names, some of them twice or too many")
+            raise ValueError(f"the snapshot's {len(entries)} names contain duplicates or exceed the capacity")
         for name in self.names[1:]:
             del self._ids[name]
         del self.names[1:], self.serials[1:]

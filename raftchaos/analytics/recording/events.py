@@ -64,7 +64,7 @@ class ChaosEvent(NamedTuple):
         if unknown:
             raise UsageError(f"found {', '.join(sorted(map(str, unknown)))!r:.80} in an event, expected {cls._fields}")
         if not {"at", "type"} <= set(fields):
-            raise UsageError(f"found an event with {sorted(fields)}, expected at least `at` and `type`")
+            raise UsageError(f"an event needs the fields `at` and `type`, but this one has {sorted(fields)}")
         return cls(**fields).validated()
 
 
@@ -76,12 +76,12 @@ def _describe_invalid_event(event: ChaosEvent) -> str:
         value = getattr(event, name)
         if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):
             return (
-                f"found {value!r:.40} as {name} of an event, "
+                f"found {value!r:.40} as the {name} of an event, "
                 f"expected a name of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
             )
     if not isinstance(event.status, int) or not 0 <= event.status < 1000:
         return f"found {event.status!r:.40} as the status of an event, expected a number from 0 to 999"
-    return f"found {event.latency_ms!r:.40} as the latency of an event, expected milliseconds, 0 or more"
+    return f"found {event.latency_ms!r:.40} as the latency of an event, expected a non-negative number of milliseconds"
 
 
 class Batch(NamedTuple):
@@ -112,7 +112,7 @@ class Batch(NamedTuple):
         times = np.asarray(at, dtype=np.float64)
         count = len(times)
         if not ((times >= 0) & (times < MAX_TIMESTAMP)).all():
-            raise UsageError("found an invalid time, expected seconds since the epoch in every row")
+            raise UsageError("invalid timestamp in the batch: expected seconds since the epoch")
         unknown = set(columns) - {*DIMENSIONS, "latency_ms", "error"}
         if unknown or "type" not in columns:
             raise UsageError(
@@ -120,10 +120,10 @@ class Batch(NamedTuple):
             )
         status = _numeric_column(columns.get("status"), 0, count, np.int64)
         if not ((status >= 0) & (status < 1000)).all():
-            raise UsageError("found a status out of range, expected numbers from 0 to 999")
+            raise UsageError("invalid status in the batch: expected a number from 0 to 999")
         latency = _numeric_column(columns.get("latency_ms"), math.nan, count, np.float64)
         if (latency < 0).any():
-            raise UsageError("found a latency below 0, expected milliseconds, 0 or more, or NaN where there is none")
+            raise UsageError("negative latency in the batch: expected milliseconds, or NaN for a missing latency")
         names = {
             name: _name_column(name, columns[name], count)
             for name in DIMENSIONS
@@ -153,11 +153,11 @@ def _numeric_column(values: Any, default: Any, count: int, dtype: Any) -> npt.ND
     try:
         numbers = np.asarray(values, dtype=dtype)
     except (TypeError, ValueError) as error:
-        raise UsageError(f"found a column that is not of numbers: {error}") from None
+        raise UsageError(f"a column is not numeric: {error}") from None
     if numbers.ndim == 0:
         return np.full(count, numbers, dtype=dtype)
     if numbers.shape != (count,):
-        raise UsageError(f"found a column of shape {numbers.shape} beside {count} times, expected one value for each")
+        raise UsageError(f"a column has the shape {numbers.shape}, but there are {count} timestamps")
     return numbers
 
 
@@ -167,7 +167,7 @@ def _name_column(name: str, values: Any, count: int) -> NameColumn:
         distinct = {values}
     else:
         if len(values) != count:
-            raise UsageError(f"found {len(values)} values of {name} beside {count} times, expected one for each")
+            raise UsageError(f"the column {name} has {len(values)} values, but there are {count} timestamps")
         distinct = set(values)
     for value in distinct:
         if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):

@@ -72,7 +72,7 @@ class FaultHistory:
     def snapshot(self, present: float) -> list[KnownFault]:
         """Return all faults, with the active ones ending at `present`.
 
-        The real end of an active fault may never be reported. If it is still active after a restart, its peer reports
-        it again.
+        The real end of an active fault may never be reported. A fault that is still active after a restart is reported
+        again by its peer.
         """
         return [fault if fault.end is not None else replace(fault, end=present) for fault in self]

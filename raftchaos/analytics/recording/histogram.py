@@ -76,24 +76,24 @@ def unpack(blob: bytes) -> list[SparseHistogram]:
         inflater = zlib.decompressobj()
         data = inflater.decompress(blob, _MAX_UNPACKED_BYTES)
         if inflater.unconsumed_tail or not inflater.eof:
-            raise ValueError("more than it can be")
+            raise ValueError("the data is truncated or too large")
         histogram_count = int(np.frombuffer(data, "<u4", 1)[0])
         headers = np.frombuffer(data, "<u4", 2 * histogram_count, 4).reshape(-1, 2)
         bucket_total = int(headers[:, 1].sum())
         planes_offset = 4 + 8 * histogram_count
         if histogram_count > _MAX_HISTOGRAMS or len(data) != planes_offset + 10 * bucket_total:
-            raise ValueError(f"{len(data)} bytes")
+            raise ValueError(f"the size of {len(data)} bytes does not match the headers")
         planes = np.frombuffer(data, "u1", offset=planes_offset)
         deltas = np.ascontiguousarray(planes[: 2 * bucket_total].reshape(2, -1).T).view("<u2").ravel().astype(np.int64)
         counts = np.ascontiguousarray(planes[2 * bucket_total :].reshape(8, -1).T).view("<u8").ravel().astype(np.int64)
     except (ValueError, zlib.error) as error:
-        raise DataCorrupt(f"histograms are damaged: found {error}, expected what was packed here") from None
+        raise DataCorrupt(f"histograms are damaged: {error}") from None
     histograms = []
     begin = 0
     for owner, size in headers.tolist():
         buckets = np.cumsum(deltas[begin : begin + size])
         if size and (buckets[-1] >= BUCKET_COUNT or (deltas[begin + 1 : begin + size] == 0).any()):
-            raise DataCorrupt("histograms are damaged: found buckets that do not rise, or too high ones")
+            raise DataCorrupt("histograms are damaged: the bucket indices are not ascending or are out of range")
         histograms.append(SparseHistogram(owner, buckets, counts[begin : begin + size]))
         begin += size
     return histograms

@@ -1,6 +1,7 @@
 """Converts batches of events and traffic buckets into increments of a ring's columns and histograms.
 
-A *traffic bucket* holds counts that the data plane has already aggregated. An *increment* is what either kind of input
+A *ring* is a circular buffer of *time buckets* at one resolution, and a *column* is one of a time bucket's counters. A
+*traffic bucket* holds counts that the proxy process has already aggregated. An *increment* is what either kind of input
 adds to one time bucket. It is computed once, and then applied to the ring of every resolution.
 """
 

@@ -1,7 +1,7 @@
 """The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest.
 
-A *ring* is a circular buffer of *time buckets*, each of which covers one step of time. They are unrelated to the
-*histogram buckets*, each of which covers a range of latencies.
+A *ring* is a circular buffer of *time buckets*, each of which covers one step of time. Time buckets are unrelated to
+the *histogram buckets*, each of which covers a range of latencies.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ def _parse_source(name: str) -> MetricSource | None:
 
 
 def locate_source(key: str, columns: Columns) -> int | None:
-    """Return the event column or the histogram owner of a source's key, or None if the recording lacks it."""
+    """Return where a source is stored: its event column, or its histogram's owner id. Return None if unknown."""
     match = _METRIC_PATTERN.fullmatch(key)
     if match is None:
         return None
@@ -102,7 +102,7 @@ MetricReader = Callable[[Ring, Ints], Floats]
 
 
 def metric_reader(name: str, columns: Columns) -> MetricReader:
-    """Return the reader for a metric. Raises NotFound, which lists the known metrics, if there is none."""
+    """Return the reader for a metric. An unknown metric raises NotFound, which lists the known ones."""
     if name in GAUGES:
         return _gauge_reader(GAUGES.index(name))
     source = _parse_source(name)
@@ -137,7 +137,7 @@ def _event_column(dimension: str, value: str, columns: Columns) -> int | None:
 
 
 def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None:
-    """Return the owner of an endpoint's histograms, or None if the label is not a known endpoint."""
+    """Return the serial number that identifies an endpoint's histograms, or None for an unknown endpoint."""
     names = columns.dimensions["endpoint"].names
     name_id = names.find(value) if dimension == "endpoint" and value != ALL_ENDPOINTS else None
     return None if not name_id else names.serials[name_id]

@@ -21,12 +21,12 @@ def decompress_into(array: npt.NDArray[Any], data: Any) -> None:
         ValueError: The data is damaged or has another size.
     """
     if not isinstance(data, bytes):
-        raise ValueError(f"{type(data).__name__} in place of bytes")
+        raise ValueError(f"found {type(data).__name__}, expected bytes")
     inflater = zlib.decompressobj()
     try:
         raw = inflater.decompress(data, array.nbytes + 1)
     except zlib.error as error:
         raise ValueError(str(error)) from None
     if len(raw) != array.nbytes or not inflater.eof:
-        raise ValueError(f"{len(raw)} bytes in place of {array.nbytes}")
+        raise ValueError(f"found {len(raw)} bytes, expected {array.nbytes}")
     array[...] = np.frombuffer(raw, array.dtype).reshape(array.shape)

@@ -1,4 +1,4 @@
-"""Saves a recording atomically, verifies it when loading, and moves a damaged file aside."""
+"""Saves a peer's recording of metrics atomically, verifies it when loading, and moves a damaged file aside."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
             path.replace(damaged_path)
         except OSError as rename_error:
             raise HostEnvironmentError(
-                f"{error}; and it cannot be set aside: {rename_error.strerror}"
+                f"{error}; the file cannot be moved aside: {rename_error.strerror}"
             ) from rename_error
-        log.error("%s; it was set aside as %s, and a new recording is started", error, damaged_path)
+        log.error("%s; it was set aside as %s, and a new recording was started", error, damaged_path)
         return ChaosAnalytics(clock)
 
 

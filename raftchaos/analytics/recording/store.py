@@ -53,7 +53,7 @@ class ChaosAnalytics:
     With a `clock`, as in a peer, that clock defines the *present*, and events more than five minutes ahead of it are
     dropped. A clock that was wrong for a while therefore leaves no permanent traces. Without a clock, the newest event
     defines the present, so data from any time can be analyzed. Once past events have been recorded, an event more than
-    five minutes ahead of the system clock is dropped in that mode too.
+    five minutes ahead of the system clock is dropped even without a `clock`.
     """
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -140,7 +140,9 @@ class ChaosAnalytics:
         """
         unknown = set(values) - set(GAUGES)
         if unknown or not all(math.isfinite(value) for value in (at, *values.values())):
-            raise UsageError(f"found the reading {values} at {at}, expected finite numbers of {', '.join(GAUGES)}")
+            raise UsageError(
+                f"invalid reading {values} at {at}: numbers must be finite, and gauges one of {', '.join(GAUGES)}"
+            )
         row = np.array([values.get(name, math.nan) for name in GAUGES])
         if not self._is_in_future(at):
             present = self._note_arrival(at)
@@ -233,7 +235,7 @@ class ChaosAnalytics:
         self = cls(clock)
         try:
             if data["version"] != _VERSION:
-                raise ValueError(f"version {data['version']!r}")
+                raise ValueError(f"unsupported version {data['version']!r}")
             for name, table in self._columns.dimensions.items():
                 table.names.restore(data["names"][name])
             self._rebalance_memory()
@@ -244,7 +246,7 @@ class ChaosAnalytics:
             self.faults.update(from_plain(data["faults"], list[KnownFault]))
             self.dropped.update({name: int(data["dropped"][name]) for name in self.dropped})
         except (ValueError, KeyError, TypeError, AttributeError, IndexError, OverflowError) as error:
-            raise DataCorrupt(f"the recording is damaged: found {error!r}, expected what a snapshot says") from None
+            raise DataCorrupt(f"the recording is damaged: its snapshot is invalid ({error!r})") from None
         return self
 
     @property
@@ -346,10 +348,10 @@ class ChaosAnalytics:
         self._count_pending()
         if not (math.isfinite(start) and math.isfinite(end) and 0 <= start <= end):
             raise UsageError(
-                f"found the range {start} to {end}, expected seconds since the epoch, the end not before the start"
+                f"invalid range {start} to {end}: expected seconds since the epoch, with the end not before the start"
             )
         if type(step) is not int or step < 1:
-            raise UsageError(f"found a step of {step!r} s, expected a whole number of seconds, 1 or more")
+            raise UsageError(f"found a step of {step!r} s, expected a positive whole number of seconds")
         if (end - start) / step > _MAX_SERIES_LENGTH:
             steps = (end - start) / step
             raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_MAX_SERIES_LENGTH}")

@@ -35,7 +35,7 @@ class Uptime:
     def extend(self, at: float) -> None:
         """Extend the current span to include `at`, or start a span if none is open.
 
-        A late event moves the start only of the first span, so that no span starts before an earlier one.
+        Only the first span can be extended backward by a late event, so that the spans stay in order.
         """
         if not self._is_open:
             self._spans.append([at, at])
@@ -82,5 +82,5 @@ class Uptime:
     def restore(self, spans: list[list[float]]) -> None:
         """Restore a snapshot. The next event starts a new span. Raises ValueError if the snapshot is invalid."""
         if len(spans) > _MAX_SPANS:
-            raise ValueError(f"{len(spans)} spans")
+            raise ValueError(f"too many spans ({len(spans)})")
         self._spans = [[float(begin), float(end)] for begin, end in spans]

@@ -22,8 +22,8 @@ _CLOCK_SKEW_SECONDS: float = 5.0
 def find_disturbances(faults: Iterable[TimeRange], start: float, end: float) -> list[TimeRange]:
     """Return the sorted, disjoint intervals that faults of other tasks may have affected.
 
-    Each interval includes the aftermath of its fault. Faults between `start` and `end` belong to the task itself, and
-    are ignored.
+    Each interval extends `AFTERMATH_SECONDS` beyond the end of its fault. Faults between `start` and `end` belong to
+    the task itself, and are ignored.
     """
     disturbances: list[TimeRange] = []
     for fault_start, fault_end in sorted(faults):
@@ -39,7 +39,7 @@ def find_disturbances(faults: Iterable[TimeRange], start: float, end: float) -> 
 def baseline_start(
     disturbances: Iterable[TimeRange], start: float, needed_seconds: float, max_lookback: float
 ) -> float:
-    """Return the time from which there are `needed_seconds` without disturbances until `start`.
+    """Return how far back to begin so that `needed_seconds` of undisturbed time precede `start`, as a timestamp.
 
     The result is at most `max_lookback` seconds before `start`.
     """

@@ -1,4 +1,7 @@
-"""Stores, second by second, the requests that faults sampled and the control group that they left out."""
+"""Stores, second by second, the results of the sampled requests and of the control group.
+
+A fault can apply to a random sample of the requests, the *sampled group*. The other requests form the *control group*.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,10 @@
 """Estimates the impact of an experiment from its control group, or else from the time before and after it.
 
-A control group experienced the same minutes, so the difference from it is the fault's effect, whatever else happened.
-Without one, the metric is regressed on a constant, a linear trend, and indicators for "during" and "after" the fault.
-This is an interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46). It is fitted
-by generalized least squares with AR(1) errors.
+The *control group* consists of the requests that a fault randomly left out. They ran at the same time as the faulted
+requests, so the difference between the groups is the fault's effect, whatever else happened. Without a control group,
+the metric is regressed on a constant, a linear trend, and indicators for "during" and "after" the fault. This is an
+interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46). It is fitted by
+generalized least squares with AR(1) errors.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
         UsageError: `end` is not after `start`, or there are no readings before or during the fault.
     """
     if not start < end:
-        raise UsageError(f"found a time from {start} to {end}, expected an end after its start")
+        raise UsageError(f"end ({end}) must be after start ({start})")
     has_reading = ~np.isnan(series.values)
     times = series.times[has_reading]
     values = series.values[has_reading]
@@ -66,7 +67,8 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
     during = (times >= start) & (times < end)
     if not before.any() or not during.any():
         raise UsageError(
-            f"found {before.sum()} values of {metric} before and {during.sum()} during the fault, expected some of each"
+            f"{metric} needs readings both before and during the fault, but has {before.sum()} before and "
+            f"{during.sum()} during it"
         )
     after = times >= end
     if before.sum() < MIN_READINGS_BEFORE or during.sum() < MIN_READINGS_DURING:
@@ -87,13 +89,13 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
 
 
 def describe_effect(metric: str, unit: str, effect: Estimate) -> str:
-    """Format an effect for a report, such as `+212 ms p95 (95 % 180 to 240)`."""
+    """Format an effect for a report, such as `+212 ms p95 (95 % CI: 180 to 240)`."""
     name = _METRIC_LABELS.get(metric, metric)
     number = f"{effect.value:+.3g}" if abs(effect.value) < 100 else f"{effect.value:+.0f}"
     head = " ".join(word for word in (number, unit, name) if word)
     if effect.low is None or effect.high is None:
         return f"{head} (too little independent data for an interval)"
-    return f"{head} (95 % {effect.low:.3g} to {effect.high:.3g})"
+    return f"{head} (95 % CI: {effect.low:.3g} to {effect.high:.3g})"
 
 
 class _Effects(NamedTuple):

@@ -38,8 +38,8 @@ class RequestSample:
         shapes = {len(self.counts), len(self.errors), len(self.requests)}
         if self.counts.ndim != 2 or len(shapes) > 1 or self.counts.shape[1] != len(self.values):
             raise UsageError(
-                f"found {len(self.counts)} histograms, {len(self.errors)} counts of errors and {len(self.requests)} of "
-                "requests, expected one of each a block, with a value for each cell"
+                f"found {len(self.counts)} histograms, {len(self.errors)} error counts and {len(self.requests)} "
+                "request counts, expected one of each per block, and one value per histogram bucket"
             )
 
     def quantile(self, q: float) -> float:

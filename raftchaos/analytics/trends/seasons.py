@@ -24,9 +24,10 @@ _HARMONICS = 3
 def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.bool_]]:
     """Return the seasonally adjusted readings, and a mask of the outliers among them. Both have the shape of `values`.
 
-    The season is estimated by STL, without the outliers: what happened in one cycle only is not part of it. A reading
-    that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about the trend line are
-    scaled up for the degrees of freedom that the season has used, so that tests for a trend keep their error rate.
+    The season is estimated by STL, without the outliers: an event that happened in only one cycle is not part of the
+    season. A reading that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about
+    the trend line are scaled up for the degrees of freedom that the season has used, so that tests for a trend keep
+    their error rate.
     """
     outliers = seasonal_outliers(detrended(values), period)
     usable = np.isfinite(values) & ~outliers
@@ -61,8 +62,8 @@ def seasonal_outliers(detrended_values: Floats, period: int) -> npt.NDArray[np.b
     """Return a mask of the readings that are far from the others at the same phase of the season.
 
     `detrended_values` and the mask have the shape (n,). If a phase has only two readings and they disagree, the outlier
-    is the one further from a Fourier fit to the other phases. No outliers are reported unless most phases have at least
-    two readings and no outlier.
+    is the one further from a Fourier fit to the other phases. Outliers are reported only if most phases are clean,
+    meaning that they have at least two readings and no outlier.
     """
     cycles = math.ceil(len(detrended_values) / period)
     padded = np.full(cycles * period, np.nan)

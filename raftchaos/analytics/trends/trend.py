@@ -45,7 +45,7 @@ _HOUR = 3_600.0
 _DAY = 86_400.0
 _ROUNDING_TOLERANCE = 1e-9
 _MIN_SHIFT_VARIANCE_FRACTION = 0.3
-"""A level shift may hide a season if it explains this fraction of the variance that a line and a season leave."""
+"""A level shift may hide a season if it explains this fraction of the variance left after fitting line and season."""
 _RATE_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
     (72, "a day", 24.0),
@@ -78,7 +78,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
     - *stable* or *volatile* otherwise, depending on whether the standard deviation around the line is below 30% of the
-      median. The confidence is the probability that the true deviation is on that side.
+      median. The confidence is the probability that the true standard deviation is on the same side of that threshold.
     - *unknown* with fewer than 10 readings, or an effective sample size below 8.
     """
     series = _resample_sparse(series)
@@ -122,7 +122,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
             decisive_fit = rate_fit = drift_fit
             test = "generalisedLeastSquares"
             jump_count = int(jumps.sum())
-            noun = "leap" if jump_count == 1 else "leaps"
+            noun = "jump" if jump_count == 1 else "jumps"
             preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
         elif changes and not periods:
             latest_trend = _trend_since_last_change(series, changes, metric)
@@ -224,7 +224,7 @@ def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
 
 
 def _permanent_shift(series: Series) -> Floats | None:
-    """Return the step function that best explains what a line and a daily season leave, or None if it is small.
+    """Return the step function that best fits the residuals of a line and a daily season, or None if it is small.
 
     The result has the shape (n,) and is 0 before the step. The line and the season are projected out of both the
     readings and the step (the Frisch-Waugh-Lovell theorem). Suffix sums then evaluate all positions at once.
@@ -422,7 +422,9 @@ def _describe_trend(
     effective_size = fit.autocorrelation.effective_size
     if direction == "unknown":
         count = fit.autocorrelation.count
-        return f"not enough independent data: the {count} readings say as much as {effective_size:.0f} would"
+        return (
+            f"not enough independent data: the {count} readings are equivalent to {effective_size:.0f} independent ones"
+        )
     confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
     if direction in ("increasing", "decreasing"):
         unit, hours = next((unit, hours) for min_hours, unit, hours in _RATE_UNITS if seconds >= min_hours * _HOUR)

@@ -19,7 +19,8 @@ from raftchaos.errors import HostEnvironmentError
 def is_from_earlier_term(state: RaftState, message: Message) -> bool:
     """Rule: a message from an earlier term is rejected (5.1).
 
-    The library's acknowledgments carry no term. A late one would count for entries that have been replaced since.
+    The library's acknowledgments carry no term. A late acknowledgment would count for entries that have since been
+    replaced.
     """
     return bool(message["term"] < state.term)
 
@@ -61,7 +62,8 @@ def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
     """Rule: a follower deletes entries only from the first conflict on (5.3).
 
     The library deletes everything after `prevLogIdx`, so a late or repeated message would delete acknowledged entries.
-    The message, whose previous entry must be in the log, is rewritten to begin at the first entry that the log lacks.
+    The log must contain the entry at `prevLogIdx`. The message is rewritten to begin at the first entry that the log
+    lacks.
     """
     new_entries: tuple[LogEntry, ...] = ()
     previous_index = journal.last_index
@@ -118,7 +120,7 @@ def protect_committed_entry(state: RaftState, index: int, term: int) -> None:
 def needs_snapshot(journal: MemoryJournal, index: int, term: int) -> bool:
     """Rule: a follower whose log includes the snapshot's last entry keeps its log (7).
 
-    The library discards its whole log for every snapshot, so a late one would delete acknowledged entries.
+    The library discards its whole log for every snapshot, so a late snapshot would delete acknowledged entries.
     """
     return not journal.contains(index, term)
 
@@ -148,8 +150,8 @@ class ChunkSequence:
 def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
     """Rule: a leader counts itself only for entries that are on its own disk (dissertation, 10.2.1).
 
-    The library always counts itself. So a follower's acknowledgment is reported to it only up to the index that the
-    leader has synced.
+    The library always counts itself. So a follower's acknowledgment is reported to the library only up to the index
+    that the leader has synced.
     """
     return min(acknowledged_index, journal.stable_index)
 
@@ -178,13 +180,13 @@ def sync_before_committing_alone(state: RaftState) -> None:
 def previous_change_is_committed(state: RaftState) -> bool:
     """Rule: a membership change begins only when the previous one is committed (dissertation, 4.1).
 
-    The library has this check but never arms it. Two changes at once allow two majorities without a common voter.
+    The library has this check but never activates it. Two changes at once allow two majorities without a common voter.
     """
     return state.configuration.index <= state.library.commit_index
 
 
 def may_send_entries(state: RaftState) -> bool:
-    """Rule: a leader syncs a membership change before it sends it.
+    """Rule: a leader syncs a membership change to disk before replicating it.
 
     After a crash of the leader, a removed voter could otherwise hold the only copy of its own removal. Raft then needs
     that voter to lead without counting itself (dissertation, 4.2.2), which the library cannot do.
@@ -195,7 +197,7 @@ def may_send_entries(state: RaftState) -> bool:
 def take_voters_from_log(state: RaftState) -> None:
     """Rule: a peer uses the newest configuration in its log, committed or not (dissertation, 4.1).
 
-    The library forgets uncommitted changes at a restart, and repeats old ones over newer ones when it applies them.
+    The library forgets uncommitted changes at a restart, and overwrites newer changes when it applies older ones.
     """
     other_voters = state.configuration.voters.keys() - {state.name}
     if state.library.other_voters != other_voters:

@@ -2,12 +2,13 @@
 
 Raft assumes that a voter never forgets. Suppose that `a` leads, `b` holds an acknowledged write and `c` lags. If `b` is
 restored from a backup and `a` is cut off, `b` and `c` are a majority that has never seen the write. A restored peer
-therefore neither votes nor counts until it has applied an entry that it proposed after the restore and that the others
-committed without it. Its log then holds everything that it can have acknowledged, and it will deny its vote to any
-candidate that it may have voted for in the forgotten time. This is the idea of the recovery protocol in "Viewstamped
-Replication Revisited" (Liskov and Cowling, 2012, 4.3).
+therefore neither votes nor counts towards a majority at first. It proposes a *confirmation entry*, which the other
+voters must commit without its help. Once the peer has applied that entry, its log holds everything that it may have
+acknowledged before the restore, and it will deny its vote to any candidate from the forgotten period. This is the idea
+of the recovery protocol in "Viewstamped Replication Revisited" (Liskov and Cowling, 2012, 4.3).
 
-If the other voters are no majority, that entry is never committed, and an operator has to force a new cluster.
+If the other voters do not form a majority, the confirmation entry is never committed, and an operator has to force a
+new cluster.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _TERM_GAP: Final = 1_000_000
 
 
 class DataLossRecovery:
-    """Notices a loss of data, and ends the recovery from it."""
+    """Detects that this peer has lost data, and keeps it from voting until it has recovered."""
 
     def __init__(self, state: RaftState, propose_confirmation: Callable[[str], None]) -> None:
         """Continue a recovery that the journal records.
@@ -49,7 +50,7 @@ class DataLossRecovery:
         self.has_recovered = False
         """Whether a recovery has ended since this peer started."""
         if state.journal.recovering:
-            self._begin("its data directory is a copy, or older than it was")
+            self._begin("its data directory is a copy, or was rolled back")
 
     @property
     def will_resume_alone(self) -> bool:
@@ -68,10 +69,10 @@ class DataLossRecovery:
         return names
 
     # Noticing a loss. `storage.hard_state` detects a copied folder. A disk that was rolled back as a whole shows no
-    # trace of it, so the other peers report what they know on each new connection.
+    # sign of the rollback, so the other peers report what they know on each new connection.
 
     def report_data_loss(self, evidence: str) -> None:
-        """Stop voting, because this peer has lost data. `evidence` completes a sentence in the log."""
+        """Stop voting, because this peer has lost data. `evidence` is the reason to give in the log."""
         state = self._state
         if state.journal.recovering:
             return
@@ -82,7 +83,7 @@ class DataLossRecovery:
         self._announce_status()
 
     def on_connected(self, peer: str, acknowledged_index: int) -> None:
-        """Send a peer this one's status, and the last entry that it has acknowledged to this leader, if any."""
+        """Send this node's recovery status to `peer`, and the last entry that `peer` has acknowledged, if any."""
         state = self._state
         if state.journal.recovering:
             state.network.send(peer, {"type": "recovery_status", "recovering": True})
@@ -93,7 +94,9 @@ class DataLossRecovery:
     def on_last_acknowledged(self, leader: str, message: Message) -> None:
         """Check that the log still has the entry that this peer has acknowledged to the current leader."""
         if not self._state.journal.contains(message["index"], message["entry_term"]):
-            self.report_data_loss(f"it has acknowledged entry {message['index']} to {leader}, but no longer has it")
+            self.report_data_loss(
+                f"it has acknowledged entry {message['index']} to {leader}, but no longer has that entry"
+            )
 
     def on_peer_configuration(self, peer: str, committed_index: int) -> None:
         """Note the index of the newest committed configuration that a connecting peer knows.
@@ -120,7 +123,7 @@ class DataLossRecovery:
         if message["recovering"] != (peer in peers):
             peers.symmetric_difference_update({peer})
             self._state.owner.on_status_change()
-            if not self._state.journal.recovering:  # A recovering peer does this after its wait for a leader.
+            if not self._state.journal.recovering:  # A recovering peer checks only after waiting for a leader.
                 self._log_if_majority_is_lost()
 
     def _begin(self, evidence: str) -> None:
@@ -153,7 +156,7 @@ class DataLossRecovery:
             logger.info("%s has caught up with its cluster", state.name)
             self._finish()
         elif state.leader is not None:
-            # The request is repeated because it can be lost, or arrive as part of a snapshot.
+            # The proposal is repeated because it may be lost, or its entry may arrive unnoticed in a snapshot.
             if now() >= self._proposed_at + state.timeouts.election_min:
                 self._proposed_at = now()
                 self._propose_confirmation(self._request_id)

@@ -1,7 +1,7 @@
 """When to start an election: the election timeout with pre-vote (Ongaro's dissertation, 9.6).
 
-PySyncObj's own timer raises the term at every timeout, so a peer that was cut off would depose a healthy leader when it
-returns. This timer first asks the voters whether they would elect this peer. The election itself is the library's.
+PySyncObj's own timer raises the term at every timeout, so a peer that was cut off would depose a healthy leader on
+reconnecting. This timer first asks the voters whether they would elect this peer. The election itself is the library's.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class ElectionTimer:
     def __init__(self, state: RaftState) -> None:
         self._state = state
         self.deadline = 0.0
-        """The time of the next pre-vote, unless a leader is heard before."""
+        """The time of the next pre-vote, unless a message from the leader arrives first."""
         self._leader_heard_at = LONG_AGO
         self._retries: Backoff | None = None
         """The short waits between pre-votes after the leader's connection broke."""
@@ -95,7 +95,7 @@ class ElectionTimer:
             state.send_to_voters(
                 {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
             )
-        # A leader that has stepped down stays connected, and tells no one.
+        # A leader that steps down stays connected and does not announce it, so only its silence shows that.
         if now() - self._leader_heard_at > state.timeouts.idle_connection:
             state.set_leader(None)
 
@@ -107,7 +107,7 @@ class ElectionTimer:
         return not (state.is_only_voter and state.has_outdated_configuration)
 
     def on_pre_vote(self, sender: str, message: Message) -> None:
-        """Grant a pre-vote if no leader is alive and the sender's log is up to date. This promises nothing."""
+        """Grant a pre-vote if no leader is alive and the sender's log is up to date. A pre-vote is not binding."""
         state = self._state
         leader_is_alive = state.leader is not None and now() - self._leader_heard_at < state.timeouts.election_min
         if state.is_leader or leader_is_alive or state.journal.recovering:
@@ -115,7 +115,7 @@ class ElectionTimer:
         if (message["last_log_term"], message["last_log_index"]) >= state.journal.last_position:
             state.send(sender, {"type": "pre_vote_granted", "round": message["round"]})
         elif self._retries is not None and not self._pre_votes:
-            self.deadline = now()  # The voter whose turn it is cannot win, so this one need not wait for it.
+            self.deadline = now()  # The sender's log is too old to win, so campaign without waiting.
 
     def on_pre_vote_granted(self, sender: str, message: Message) -> None:
         """Count a pre-vote of the current round."""

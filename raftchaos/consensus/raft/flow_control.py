@@ -1,9 +1,10 @@
 """The leader's side of replication: which followers PySyncObj may send to, and when.
 
 Left alone, the library sends every follower the whole rest of the log with each heartbeat, and sends entries again that
-are still in flight. This module keeps a bounded window for each follower, as etcd's `Progress` and `Inflights` do. It
-also paces the observers: nothing waits for them, so they share a fixed budget of messages per second and get more
-entries per message under load.
+are still in flight. This module keeps a bounded window for each follower, as etcd's `Progress` and `Inflights` do.
+
+*Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members). No
+commit waits for them, so they share a fixed budget of messages per second and get more entries per message under load.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ class Progress:
     """The leader's knowledge of one follower."""
 
     attempt: int
-    """Identifies the messages sent since the leader last went back. A rejection of earlier ones is out of date."""
+    """A number that changes whenever the leader rewinds `sent_index`. Rejections from earlier attempts are ignored."""
     sent_index: int
-    """The library's next index is always this plus one."""
+    """The index of the last entry sent. The library's next index is always this plus one."""
     match_index: int = 0
     counted_index: int = 0
-    """The part of `match_index` that the library knows of."""
+    """The highest acknowledged index that has been reported to the library, at most `match_index`."""
     sent_term: int = 0
     """The term of the entry at `sent_index`, while messages are in flight."""
     sent_commit_index: int = 0
@@ -60,7 +61,7 @@ class FlowControl:
         self._membership = membership
         self.progress: dict[str, Progress] = {}
         self.highest_acknowledged: dict[str, int] = {}
-        """The most that each follower has acknowledged in this term. Unlike `Progress`, it outlives connections."""
+        """The highest index that each follower has acknowledged in this term. It survives reconnects."""
         self._attempts = 0
         self._urgent: set[str] = set()
         """Followers that get a message in the next tick, even if they are observers."""
@@ -97,7 +98,7 @@ class FlowControl:
             self._restart(name, next_index, match_index=0)
 
     def restore_library_progress(self) -> None:
-        """Give the library back the positions that it discards whenever a peer gains or loses its vote."""
+        """Restore the followers' next indexes, which the library discards whenever a peer gains or loses its vote."""
         library = self._state.library
         for name in library.take_reset_followers():
             if name in self.progress:
@@ -105,7 +106,7 @@ class FlowControl:
                 self.progress[name].counted_index = 0
 
     def on_connected(self, name: str) -> None:
-        """Start afresh with a follower. Messages in flight are lost, and it may have been restored from a backup."""
+        """Start afresh with a follower. Messages in flight are lost, and the follower may have lost data."""
         if name in self.progress:
             self._restart(name, self._state.journal.last_index + 1, match_index=0)
 
@@ -145,7 +146,7 @@ class FlowControl:
         if window_was_full and progress.in_flight_bytes < WINDOW_BYTES:
             self._send_soon(name)
         if reply["recovering"]:
-            return  # It may have promised a later leader to ignore this one, so it must not count.
+            return  # A recovering follower may have forgotten a later term, so it must not count.
         progress.match_index = max(progress.match_index, index)
         self.highest_acknowledged[name] = max(self.highest_acknowledged.get(name, 0), index)
         if name in self._membership.prompt_followers:
@@ -153,7 +154,7 @@ class FlowControl:
             state.owner.wake()
 
     def count_acknowledgments(self) -> None:
-        """Pass on the acknowledgments that have waited for this leader's own sync."""
+        """Report to the library the acknowledgments that were held back until this leader had synced its own log."""
         for name in self._membership.prompt_followers:
             progress = self.progress[name]
             if corrections.countable_index(self._state.journal, progress.match_index) > progress.counted_index:
@@ -271,7 +272,7 @@ class FlowControl:
         return admitted
 
     def _bare_heartbeat(self, progress: Progress) -> Message:
-        """Return a heartbeat that names the last entry in flight, so that the follower rejects it after a loss."""
+        """Return a heartbeat that names the last entry in flight, so that a follower that missed it rejects this."""
         return {
             "type": "append_entries",
             "commit_index": self._state.library.commit_index,
@@ -281,7 +282,7 @@ class FlowControl:
         }
 
     def _label_chunk(self, name: str, progress: Progress, message: Message, chunk_number: int) -> None:
-        """Add what the follower's corrections need to know about a chunk: its snapshot and its position in it."""
+        """Add the snapshot's index and term and the chunk number, which the follower needs to validate the chunk."""
         snapshot = self._state.journal.snapshot
         assert snapshot is not None
         message.update(prevLogIdx=snapshot.index, prevLogTerm=snapshot.term, entries=(), chunk_number=chunk_number)
@@ -289,7 +290,7 @@ class FlowControl:
         _record_in_flight(progress, snapshot.index, snapshot.term, len(data))
         progress.snapshot_index = snapshot.index
         if is_last:
-            # The library continues at the beginning of its log, which is older than the snapshot by the trail.
+            # The library would continue at the start of its log, which keeps some entries from before the snapshot.
             self._state.library.set_next_index(name, snapshot.index + 1)
 
     def _send(self, name: str, progress: Progress, message: Message, current_time: float) -> None:

@@ -59,7 +59,7 @@ class Follower:
         """Report newly synced entries to the leader.
 
         Without progress, the leader's messages are answered about once per heartbeat. That keeps the leader from
-        taking a follower with a slow disk for a lost one.
+        treating a follower with a slow disk as unreachable.
         """
         state = self._state
         if state.leader is None:

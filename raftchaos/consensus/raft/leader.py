@@ -1,4 +1,4 @@
-"""Admission control and leadership transfer: which new entries a leader accepts, and when it gives way."""
+"""Admission control and leadership transfer: which new entries a leader accepts, and when it hands over."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Leader:
         self._transfer_requested = False
 
     def begin_term(self) -> None:
-        """Start watching the disk."""
+        """Restart the timer that detects a stalled disk."""
         self._disk_progress_at = now()
 
     def on_library_tick(self) -> None:
@@ -51,7 +51,8 @@ class Leader:
     def admit(self, size: int) -> bool:
         """Reserve space for an entry of `size` bytes, or return False if it must not be appended now.
 
-        A leader that is not connected to a majority accepts nothing, so that its callers get a definite answer.
+        A leader that is not connected to a majority accepts nothing, so that its callers know for certain that their
+        writes did not happen.
         """
         state = self._state
         if not state.is_leader or self._transfer_target is not None:
@@ -99,7 +100,7 @@ class Leader:
     # Leadership transfer
 
     def best_successor(self) -> str | None:
-        """Return the available voter that has acknowledged the most, or None if there is no other."""
+        """Return the available voter with the most complete log, or None if no other voter is available."""
         candidates = self._state.available_voters() - {self._state.name}
         return max(candidates, key=lambda name: (self._flow_control.match_index(name), name), default=None)
 

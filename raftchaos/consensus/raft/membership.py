@@ -16,9 +16,9 @@ from raftchaos.consensus.pysyncobj_adapter import now
 from raftchaos.consensus.raft.state import RaftState
 
 _REMOVAL_NOTICE_ELECTION_TIMEOUTS: Final = 4
-"""How long a leader tries to reach a removed peer. One that returns later finds its connections refused."""
+"""The number of election timeouts for which a leader tries to notify a removed peer. Later, the peer is refused."""
 _REMOVAL_NOTICE_HEARTBEATS: Final = 3
-"""How long a removed peer that has the committed removal stays connected, so that it also gets the commit index."""
+"""The number of heartbeats for which a removed peer stays connected to learn that its removal is committed."""
 
 
 @dataclass(slots=True)
@@ -29,7 +29,7 @@ class _RemovedPeer:
 
 
 class Membership:
-    """Keeps the network in line with the configuration."""
+    """Updates the connections and the lists of followers whenever the configuration changes."""
 
     def __init__(self, state: RaftState, on_followers_change: Callable[[], None]) -> None:
         self._state = state
@@ -37,7 +37,7 @@ class Membership:
         self.prompt_followers: tuple[str, ...] = ()
         """The peers that get each entry at once: the other voters, learners and removed peers."""
         self.paced_followers: tuple[str, ...] = ()
-        """The other observers."""
+        """The remaining observers, whose messages are rate-limited."""
         self.learners: dict[str, str] = {}
         self.removed_peers: dict[str, _RemovedPeer] = {}
         self._configuration: Configuration | None = None
@@ -112,7 +112,7 @@ class Membership:
         for name in sorted(self._addresses.keys() - addresses.keys()):
             state.network.remove_peer(name)
         for name, address in sorted(addresses.items()):
-            # The network may have learned a newer address than the log's, which only a change in the log replaces.
+            # The network may have learned a newer address, so overwrite it only if the log's address has changed.
             if self._addresses.get(name) != address:
                 state.network.add_peer(name, address)
         self._addresses = addresses

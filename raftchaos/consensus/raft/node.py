@@ -1,4 +1,8 @@
-"""The Raft node, which routes messages to PySyncObj and fixes the order of work in a tick."""
+"""The Raft node, which routes messages to PySyncObj and defines the order of work in a tick.
+
+A *tick* is one pass over all pending work. "The library" is PySyncObj, and `corrections` enforces the rules of Raft
+that the library would break.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +30,14 @@ from raftchaos.core.ports.components import CommittedEntry
 
 _REQUEST_TYPES = ("append_entries", "ping", "pre_vote", "request_vote")
 _MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")
-"""A ping is answered at once. For replies, flow control asks for a tick unless they come from observers."""
+"""Messages that do not trigger a tick. Pings are answered at once, and flow control requests its own ticks."""
 
 
 class RaftNode:
     """Runs PySyncObj for one peer. It is not thread-safe.
 
     The owner calls `tick` once before the first message, after every `wake`, and at `next_tick_at`. An exception from
-    any method means that the node can no longer keep Raft's promises, and it must not be used again.
+    any method means that the node can no longer uphold Raft's guarantees, and it must not be used again.
     """
 
     def __init__(
@@ -79,7 +83,7 @@ class RaftNode:
         self._handled_role = Role.FOLLOWER
         self._handled_term = journal.term
         self._forwarding_attempts: dict[str, int] = {}
-        """The commands in the library's queue that may be forwarded, by request id."""
+        """The attempt number of each queued command that may be forwarded to the leader, by request id."""
         self._catch_up_index: int | None = None
         self._handlers: dict[str, Callable[[str, Message], None]] = {
             "append_entries": self._on_append_entries,
@@ -92,7 +96,7 @@ class RaftNode:
             "ping": self.read_index.on_ping,
             "pong": self.read_index.on_pong,
             "last_acknowledged": self.recovery.on_last_acknowledged,
-            "later_term": lambda sender, message: None,  # Adopting its term is all that it asks for.
+            "later_term": lambda sender, message: None,  # This message only makes the node adopt its term.
         }
         """The handlers of the messages that belong to a term."""
         self.membership.follow_log()
@@ -180,7 +184,7 @@ class RaftNode:
     # Roles and terms
 
     def _record_role(self, role: Role) -> None:
-        """Note a new role. The library calls this and must not be called in turn; `_handle_role_change` follows."""
+        """Note a new role. The library is not reentrant, so `_handle_role_change` reacts to it later."""
         self.state.role = role
         if role is Role.LEADER:
             self.state.no_op_index = self.state.journal.last_index + 1
@@ -190,7 +194,8 @@ class RaftNode:
         if state.role is self._handled_role and state.term == self._handled_term:
             return
         was_leader = self._handled_role is Role.LEADER
-        # A new term alone does not postpone a follower's election, or a candidate that cannot win could block it.
+        # A new term alone must not restart a follower's timer. Otherwise a candidate that cannot win could block
+        # elections.
         if state.role is not Role.FOLLOWER or was_leader:
             self.election_timer.restart()
         else:
@@ -222,7 +227,7 @@ class RaftNode:
     # Commands
 
     def append_command(self, request_id: str, command: bytes) -> bool:
-        """Append a command as the leader, stamped with its wall clock. False means that it certainly was not."""
+        """Append a command as the leader, stamped with its wall clock. Return False if it was rejected."""
         if not self.leader.admit(len(command)):
             return False
         self._commands.apply_command(request_id, self._wall_ms(), command)
@@ -242,7 +247,7 @@ class RaftNode:
     def _forwarding_attempt(self, payload: bytes) -> int | None:
         """Return the attempt under which a queued entry is forwarded, or None if it must not be.
 
-        A leader that has just been deposed may still have its own decisions and membership changes in the queue.
+        A leader that has just been deposed may still have leader-only commands and membership changes in the queue.
         """
         if not payload.startswith(CALL):
             return None

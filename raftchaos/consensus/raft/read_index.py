@@ -34,7 +34,7 @@ class ReadIndex:
         self._answered_round: dict[str, int] = {}
 
     def confirm(self, callback: ReadCallback) -> None:
-        """Call back once a round that begins after this call has confirmed the leadership, or once it has ended."""
+        """Call back once a new round of pings has confirmed the leadership, or once the leadership is lost."""
         state = self._state
         if not state.is_leader:
             callback(None)
@@ -69,7 +69,7 @@ class ReadIndex:
         return self._state.is_majority(answered | {self._state.name})
 
     def on_ping(self, leader: str, message: Message) -> None:
-        """Confirm that this peer knows of no later term. A recovering peer may have forgotten one."""
+        """Confirm that this peer knows of no later term. A peer that lost data cannot be sure, and stays silent."""
         if not self._state.journal.recovering:
             self._state.send(leader, {"type": "pong", "round": message["round"]})
 

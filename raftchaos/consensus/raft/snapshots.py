@@ -1,4 +1,4 @@
-"""When PySyncObj takes a snapshot, what the snapshot holds, and how a received one reaches the state machine.
+"""When PySyncObj takes a snapshot, what the snapshot holds, and how a received snapshot is installed.
 
 The library writes, sends and receives snapshots through a working file that it never syncs. The journal keeps the
 durable copy.
@@ -36,7 +36,7 @@ class Snapshots:
         self._max_bytes = max_bytes
         self._chunks = corrections.ChunkSequence()
         self._retry_at = LONG_AGO
-        # The library swallows exceptions from the two callbacks, so they leave their outcome here.
+        # The library swallows exceptions from its callbacks, so `write` and `read` store their outcome here.
         self._error: Exception | None = None
         self._loaded: Snapshot | None = None
 
@@ -83,7 +83,7 @@ class Snapshots:
         return self._loaded.previous_entry, self._loaded.last_entry
 
     def raise_swallowed_error(self) -> None:
-        """Raise the error of the last `write` or `read`, unless it only postpones a snapshot."""
+        """Raise the error of the last `write` or `read`. A full disk only postpones the next snapshot."""
         error = self._error
         self._error = None
         if isinstance(error, OSError) and error.errno in files.DISK_FULL_ERRNOS:

@@ -76,7 +76,7 @@ class RaftState:
     """The leader of the current term, while this peer is connected to it."""
     leader_disconnects: int = 0
     no_op_index: int = 0
-    """The first entry of the latest term in which this peer has led."""
+    """The index of the empty entry with which this peer began its latest term as the leader."""
     connected: set[str] = field(default_factory=set)
     recovering_peers: set[str] = field(default_factory=set)
     """Connected peers that have reported that they are recovering from a loss of data."""
@@ -90,7 +90,7 @@ class RaftState:
 
     @property
     def route_to_leader(self) -> tuple[str | None, int, int]:
-        """A value that changes with the leader, its term and the connection to it. Requests in flight are lost then."""
+        """The leader, its term and a disconnect count. When any of these changes, requests in flight may be lost."""
         return self.leader, self.term, self.leader_disconnects
 
     @property

@@ -35,5 +35,5 @@ class ReplicatedCommands(SyncObjConsumer):
 
     @replicated
     def confirm_recovery(self, request_id: str, wall_ms: int, command: bytes) -> None:
-        """Change nothing. A recovering peer has caught up once it applies this entry with its own `request_id`."""
+        """Change nothing. A peer restored from a backup has caught up once it applies its own such entry."""
         self._on_recovery_confirmed(request_id)

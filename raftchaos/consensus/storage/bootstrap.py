@@ -1,4 +1,4 @@
-"""Creating and opening the files of a replica."""
+"""Creating and opening the files of a Raft replica: its log, its snapshot, and its term and vote."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def create_files(
     """
     directory = raft_directory(data_dir)
     if directory.exists():
-        raise Conflict(f"{directory} exists already: this peer has been part of a cluster")
+        raise Conflict(f"{directory} already exists: this peer has been part of a cluster")
     header = LogHeader(cluster_id, name, dict(initial_peers or {}), 0 if snapshot is None else snapshot.index)
     staging = data_dir / "raft.new"
     try:
@@ -83,7 +83,7 @@ def create_files(
     except OSError as error:
         raise HostEnvironmentError(
             f"cannot write the data directory {data_dir}: {error.strerror or error}",
-            hint="choose another one with --data-dir, or correct its permissions",
+            hint="choose another directory with --data-dir, or correct its permissions",
         ) from error
 
 

@@ -21,10 +21,10 @@ class LogSummary:
     members: dict[str, str]
     """The name and Raft address of every voter and observer in the peer's newest configuration."""
     last_term: int
-    """The term of the last entry. The most complete log has the highest one, and then the highest index."""
+    """The term of the last entry. The most complete log has the highest term, with ties broken by index."""
     last_index: int
     commit_index: int
-    """The highest index that the peer knows to be committed. Later entries may or may not have been."""
+    """The highest index that the peer knows to be committed. Later entries may or may not be committed."""
 
 
 def summarize_log(data_dir: Path, *, name: str) -> LogSummary:
@@ -70,7 +70,7 @@ def _member_journal(data_dir: Path, name: str) -> Iterator[DurableJournal]:
             raise Refused(
                 f"{name} never became a member of its cluster, or was removed from it: "
                 "it has no state to continue with",
-                hint="choose another survivor, or restore a backup",
+                hint="choose another surviving peer, or restore a backup",
             )
         yield journal
     except OSError as error:

@@ -1,7 +1,7 @@
 """The file `vote`: Raft's term and vote, and the evidence that the folder has not been restored from a backup.
 
-The file has two slots of one sector each, and every write replaces the older one in place. A voter can therefore vote
-even when its disk is full, and an interrupted write leaves the previous state intact.
+The file has two slots of one sector each, and every write overwrites the older slot in place. A voter can therefore
+vote even when its disk is full, and an interrupted write leaves the previous state intact.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class HardState(Record, frozen=True):
     term: int = 0
     voted_for: str | None = None
     recovering: bool = False
-    """Whether the files may lack something that this peer has promised. A restart does not clear it."""
+    """Whether the files may lack votes or entries that this peer has acknowledged. The flag survives restarts."""
     file_id: str = ""
     """The `file_identity` of the file that this state was written to. In a copy it no longer matches."""
 
@@ -76,7 +76,7 @@ def file_identity(descriptor: int) -> str:
 
 
 class HardStateFile:
-    """The open file. Every change is on disk when its method returns, or the method raises OSError."""
+    """The open `vote` file. Every change is on disk when its method returns, or the method raises OSError."""
 
     def __init__(self, path: Path) -> None:
         """Read the file without changing it.
@@ -125,7 +125,7 @@ class HardStateFile:
         return newest
 
     def detect_restore(self, *, log_is_older: bool) -> None:
-        """Mark the peer as recovering if this file is a copy or the log is older than it was. Called at each start.
+        """Mark the peer as recovering if this file is a copy or the log was rolled back. Called at each start.
 
         This write and the one that ends the recovery also repair a damaged slot.
         """
@@ -138,7 +138,7 @@ class HardStateFile:
         state = replace(self.state, **changes, write_count=self.state.write_count + 1)
         offset = SLOT_DISTANCE * (state.write_count % 2)
         if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:
-            raise OSError(errno.EIO, "the vote was written only in part", str(self.path))
+            raise OSError(errno.EIO, "the vote was only partly written", str(self.path))
         os.fdatasync(self._descriptor)
         self.state = state
 

@@ -17,10 +17,10 @@ TRAILING_BYTES = 4 * 1024 * 1024
 
 
 class MemoryJournal(Journal):
-    """A journal that stores nothing. `wal.DurableJournal` adds the files.
+    """A journal that keeps everything in memory. `wal.DurableJournal` adds the files.
 
-    The methods with camel-case names are those that PySyncObj calls. Their positions count from the oldest entry in
-    memory, whereas an index identifies an entry in the whole cluster.
+    The methods with camel-case names are those that PySyncObj calls. They take *positions*, which are offsets into the
+    in-memory list `entries`. An *index*, in contrast, is the Raft log index, which is the same on every peer.
     """
 
     def __init__(self, entries: Sequence[LogEntry], snapshot: Snapshot | None = None) -> None:
@@ -33,7 +33,7 @@ class MemoryJournal(Journal):
         self.commit_index = 1
         """The highest index known to be committed. After a restart it may be lower than it was."""
         self.recovering = False
-        """Whether this peer may have promised more than the journal holds; see `raft.data_loss_recovery`."""
+        """Whether the journal may lack votes or entries that were acknowledged; see `raft.data_loss_recovery`."""
         self.initial_peers: dict[str, str] = {}
         """The names and addresses that a joining peer contacts until its log names the members."""
         self.trailing_entries = TRAILING_ENTRIES
@@ -61,7 +61,7 @@ class MemoryJournal(Journal):
 
     @property
     def last_position(self) -> tuple[int, int]:
-        """The term and index of the newest entry. Of two logs, the more up-to-date one has the greater position."""
+        """The term and index of the newest entry. Comparing these pairs shows which log is more up to date."""
         _, index, term = self.entries[-1]
         return term, index
 
@@ -72,7 +72,7 @@ class MemoryJournal(Journal):
 
     @property
     def is_synced(self) -> bool:
-        """Whether every entry is stable."""
+        """Whether every entry has been synced to disk."""
         return self.stable_index >= self.entries[-1][1]
 
     @property
@@ -149,7 +149,7 @@ class MemoryJournal(Journal):
             self.configurations.pop()
 
     def deleteEntriesTo(self, entryTo: int) -> None:
-        """Forget the entries before this position, except for a bounded trail."""
+        """Forget the entries before this position, except for the last few; see `TRAILING_ENTRIES`."""
         position = max(0, entryTo - self.trailing_entries)
         trail_bytes = sum(len(entry[0]) for entry in self.entries[position:entryTo])
         while trail_bytes > TRAILING_BYTES:
@@ -173,7 +173,7 @@ class MemoryJournal(Journal):
         return self.term
 
     def getVotedForNodeId(self) -> str | None:
-        """Return the candidate that this peer voted for in that term."""
+        """Return the candidate that this peer voted for in the current term."""
         return self.voted_for
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:

@@ -1,7 +1,7 @@
-"""An empty file whose name records how far the log has got, as evidence that survives a restore.
+"""An empty file whose name holds the sequence number of the log's last synced batch, to detect a restored backup.
 
 A backup that is copied over the data directory replaces the content of every file, but it cannot undo a rename. The
-marker of the later run then remains beside that of the backup, and shows that the log is older than it was.
+newer marker then remains beside the backup's marker, and shows that the log has been rolled back.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ class SequenceMarker:
         return f"{self._path_prefix}{sequence}"
 
     def move_to(self, sequence: int) -> None:
-        """Leave only a marker for this batch. A failure is logged once, because the log is safe without a marker."""
+        """Replace all markers with one for this batch.
+
+        A failure is logged once, because the log is safe without a marker.
+        """
         path = self._path(sequence)
         try:
             while len(self._sequences) > 1:

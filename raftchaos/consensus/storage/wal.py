@@ -56,7 +56,7 @@ class Batch(Record, frozen=True):
     """A number that grows with every batch of this peer, also across checkpoints."""
     commit_index: int
     entries: list[LogEntry]
-    """New entries. They replace all earlier ones from the index of the first one on."""
+    """New entries. Any existing entries at or after the first new entry's index are replaced."""
 
 
 def encode_log(header: LogHeader, batch: Batch) -> bytes:
@@ -125,13 +125,13 @@ class _Checkpoint:
 
 @dataclass(slots=True)
 class PendingWrite:
-    """The work of the writing thread."""
+    """The batch, and optionally the checkpoint, that the writer thread is storing."""
 
     sequence: int
     batch_record: bytes
     checkpoint: _Checkpoint | None
     last_index: int
-    """The index up to which the log is stable afterwards. A truncation in the meantime lowers it."""
+    """The index up to which the log is on disk after this write. A truncation in the meantime lowers it."""
     complete: bool = False
 
 
@@ -216,9 +216,9 @@ class DurableJournal(MemoryJournal):
         self._descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND)
         torn_bytes = os.fstat(self._descriptor).st_size - valid_bytes
         if torn_bytes:
-            logger.warning("%s: cut off an incomplete last record of %d bytes", self.path, torn_bytes)
+            logger.warning("%s: truncated an incomplete last record of %d bytes", self.path, torn_bytes)
             os.ftruncate(self._descriptor, valid_bytes)
-        # A killed process may have left changes that only the kernel has.
+        # A killed process may have left changes that are still only in the page cache.
         os.fdatasync(self._descriptor)
         files.sync_directory(self.path.parent)
         self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
@@ -240,7 +240,7 @@ class DurableJournal(MemoryJournal):
             self.pending_write.last_index = min(self.pending_write.last_index, self.last_index)
 
     def clear(self) -> None:
-        """Delete all entries. The files keep them until the checkpoint of the leader's snapshot is complete."""
+        """Delete all entries. They stay on disk until the checkpoint of the leader's snapshot is complete."""
         super().clear()
         self._checkpoint_required = True
         if self.pending_write is not None:
@@ -262,7 +262,7 @@ class DurableJournal(MemoryJournal):
         super().set_recovering(recovering)
 
     def onOneSecondTimer(self) -> None:
-        """Store the commit index now and then, so that a restarted peer shows its state before it finds a leader."""
+        """Store the commit index periodically, so that a restarted peer shows its state before it finds a leader."""
         self._commit_index_due = self.commit_index != self._written_commit_index
 
     def move_to_cluster(self, cluster_id: str) -> None:

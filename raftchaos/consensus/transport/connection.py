@@ -13,7 +13,7 @@ from raftchaos.records import wire
 
 KEEPALIVE: Final = wire.frame(b"")
 MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES
-"""A peer that leaves this much unread loses its connection. It must exceed the size of a snapshot."""
+"""A peer that leaves this much unread loses its connection. The limit must exceed the size of a snapshot."""
 
 
 class ConnectionOwner(Protocol):

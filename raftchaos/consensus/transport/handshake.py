@@ -1,4 +1,4 @@
-"""The first frame in each direction of a connection, in which a peer identifies itself or refuses the other."""
+"""The first frame in each direction of a connection, in which a peer identifies itself or rejects the connection."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PROTOCOL: Final = 2
 """The version of `messages.SCHEMA` and of the entries in it. Peers with different versions do not connect."""
 MAX_HELLO_BYTES: Final = 4_096
 NOT_A_MEMBER: Final = "not a member of this cluster"
-"""The refusal from which a peer that was away learns of its removal."""
+"""The refusal reason that tells a peer that it was removed while it was disconnected."""
 _LOGGED_PER_HOST_AND_MINUTE: Final = 20
 
 _NonEmpty = Annotated[str, Meta(min_length=1)]
@@ -37,7 +37,7 @@ class PeerIdentity(Struct, frozen=True):
 
 
 class Hello(Struct, frozen=True, tag="hello"):
-    """The introduction of either side."""
+    """The greeting with which each side identifies itself."""
 
     identity: PeerIdentity
     protocol: int = PROTOCOL
@@ -111,11 +111,13 @@ class RejectionLog:
         if count > _LOGGED_PER_HOST_AND_MINUTE:
             return
         if count == _LOGGED_PER_HOST_AND_MINUTE:
-            logger.warning("closed many connections to the Raft port from %s; more are not logged for now", host)
+            logger.warning("closed many connections to the Raft port from %s; not logging further ones for now", host)
             return
         source = f"{host}:{socket_address[1]}" if is_known else host
         if reason == NOT_A_MEMBER:
-            logger.info("%s is not a member yet: this is normal while a peer joins, and it tries again", source)
+            logger.info(
+                "%s is not a member yet: this is normal while a peer is joining, and the peer will retry", source
+            )
         elif detail:
             logger.warning("closed a connection to the Raft port from %s: %s (%s)", source, reason, detail)
         else:

@@ -53,7 +53,7 @@ def validate(message: Any) -> dict[str, Any]:
         ValueError: The message is malformed. The error says how.
     """
     if not isinstance(message, dict):
-        raise ValueError(f"a message is a map, found a {type(message).__name__}")
+        raise ValueError(f"a message must be a map, not a {type(message).__name__}")
     kind = message.get("type")
     if not isinstance(kind, str) or kind not in SCHEMA:
         raise ValueError(f"unknown type of message {str(kind)[:40]!r}")
@@ -64,7 +64,7 @@ def validate(message: Any) -> dict[str, Any]:
     _validate_fields(kind, message, fields)
     if is_chunk:
         if tuple(map(type, message["serialized"])) != (bytes, bool, bool) or message["entries"]:
-            raise ValueError("a snapshot chunk consists of data and two flags, and has no entries")
+            raise ValueError("a snapshot chunk must consist of data and two flags, without entries")
     elif kind == "append_entries":
         _validate_entries(message["prevLogIdx"], message["entries"])
     elif kind == "apply_command":
@@ -87,9 +87,9 @@ def _validate_fields(kind: str, message: dict[str, Any], fields: _Fields) -> Non
 def _validate_entries(previous_index: int, entries: tuple[Any, ...]) -> None:
     for expected_index, entry in enumerate(entries, previous_index + 1):
         if not isinstance(entry, tuple) or len(entry) != 3:
-            raise ValueError("an entry consists of payload, index and term")
+            raise ValueError("an entry must consist of payload, index and term")
         payload, index, term = entry
         if not isinstance(payload, bytes) or not payload or type(index) is not int or type(term) is not int:
-            raise ValueError("an entry consists of payload, index and term")
+            raise ValueError("an entry must consist of payload, index and term")
         if index != expected_index:
             raise ValueError(f"found entry {index}, expected {expected_index}")

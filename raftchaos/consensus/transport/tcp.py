@@ -1,8 +1,8 @@
-"""The connections of one peer to the others.
+"""The TCP or TLS connections over which a peer exchanges Raft messages with the other peers.
 
-A new connection has to identify itself in time, in one small frame, as a peer of this cluster; nothing that it sends
-before has any effect. Each peer has at most one current connection. Frames are delivered only from that one, and
-nothing is sent again on the next.
+A new connection has to identify itself in time, in one small frame, as a peer of this cluster; until then, nothing that
+it sends has any effect. There is at most one *current* connection to each peer. Frames are delivered only from the
+current connection, and lost frames are not resent after a reconnect.
 """
 
 from __future__ import annotations
@@ -29,13 +29,16 @@ from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
 logger = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT: Final = 0.25
-"""Seconds for a plain TCP connection. A new attempt is quicker than the kernel, which repeats a SYN after a second."""
+"""Seconds to establish a plain TCP connection. Retrying beats waiting a second for the kernel to repeat the SYN."""
 HANDSHAKE_TIMEOUT: Final = 1.0
 """Seconds for a TLS connection, and again for the hello."""
 FIRST_RETRY: Final = 0.05
 LONGEST_RETRY: Final = 0.4
 LOWER_NAME_DELAY: Final = 1.0
-"""Of two peers, the one with the higher name connects. The other tries this much later, in case it has moved."""
+"""Of two peers, the one whose name sorts last connects.
+
+The other waits this long, then tries in case of a new address.
+"""
 _ACCEPT_LOOP_TURNS: Final = 4
 """Turns of the event loop within which an accepted socket gets its protocol object."""
 
@@ -250,7 +253,9 @@ class TcpNetwork:
             return
         else:
             # In TLS 1.3 a server rejects a certificate after the handshake, and asyncio does not send the alert.
-            reason = "it closed the connection after the TLS handshake; if it refused our certificate, its log says why"
+            reason = (
+                "the peer closed the connection after the TLS handshake; if it refused our certificate, see its log"
+            )
         if reason and self.refused_by.get(name) != Refusal(reason):
             self.refused_by[name] = Refusal(reason)
             logger.warning("cannot connect to %s at %s: %s", name, self.addresses[name], reason)
@@ -284,7 +289,9 @@ class TcpNetwork:
                 return False
             self._admit(connection, hello.identity)
         except ValueError as error:
-            self.rejections.record(connection.socket_address, "it does not speak raftchaos", str(error)[:200])
+            self.rejections.record(
+                connection.socket_address, "it does not speak the raftchaos protocol", str(error)[:200]
+            )
             return False
         except HandshakeRefused as error:
             self._on_refusal(connection, error.refusal)
@@ -321,7 +328,7 @@ class TcpNetwork:
             raise HandshakeRefused(problem)
 
     def _admit(self, connection: Connection, peer: PeerIdentity) -> None:
-        """Raise HandshakeRefused unless the peer is a member, or may be one that this peer does not know of yet.
+        """Raise HandshakeRefused unless the peer is a member, or might have joined without this node's knowledge.
 
         A peer without a leader may have missed any number of membership changes. A member that has joined since then
         may be the leader, or may need this peer's vote.
@@ -389,7 +396,7 @@ class TcpNetwork:
             self._notify(self._listener.on_disconnected, connection.peer)
 
     def _notify(self, callback: Callable[..., None], *arguments: Any) -> bool:
-        """Call the replica unless it has stopped, and return whether it still runs."""
+        """Call a listener method unless the network is closed, and return whether the call succeeded."""
         if self._closed:
             return False
         try:
@@ -400,7 +407,7 @@ class TcpNetwork:
         return True
 
     async def _check_connections(self) -> None:
-        """Send keepalives, and close connections that are silent, unidentified, or from peers that are no members."""
+        """Send keepalives, and close connections that are silent, unidentified, or from non-members."""
         interval = self.idle_timeout / 4
         while True:
             await asyncio.sleep(interval)
@@ -409,7 +416,7 @@ class TcpNetwork:
                 if current_time - connection.received_at > self.idle_timeout:
                     connection.abort()
                 elif name not in self.addresses and self._listener.leader not in (None, name):
-                    connection.close()  # Its next attempt is refused, which tells it that it is not a member.
+                    connection.close()  # Refusing the peer's next attempt tells it that it is not a member.
                 elif current_time - connection.written_at > interval:
                     connection.write(KEEPALIVE)
             for connection in list(self._unidentified):

@@ -1,4 +1,8 @@
-"""Metrics about the cluster's events, and about the anomalies and forecasts of this peer's analyst."""
+"""Metrics about the cluster's events, and about the anomalies and forecasts of this peer's analyst.
+
+The *analyst* is the child process that analyzes metrics. An *insight* is its forecast for half an hour ahead, and is
+*due* once that time has passed.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +26,14 @@ SEVERITIES: Final = ("low", "medium", "high")
 """The labels for the lower, middle and upper third of an anomaly's severity."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
-_OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN before the first"
+_OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN until an insight is due"
 
 METRICS: Final = (
     Metric(
         "raftchaos_chaos_events_total",
         "counter",
         "events",
-        "Events that this peer has applied since it started, without replayed ones",
+        "Events that this peer has applied since it started, excluding replayed events",
         {"type": EVENT_VALUES},
         cluster_wide=True,
     ),
@@ -37,14 +41,15 @@ METRICS: Final = (
         "raftchaos_anomalies_total",
         "counter",
         "anomalies",
-        "Anomalies that this peer's analyst has found since it started; a fault explains the expected ones",
+        "Anomalies that this peer's analyst has found since it started; `expected` is true if a fault explains the "
+        "anomaly",
         {"type": tuple(map(str, AnomalyType)), "severity": SEVERITIES, "expected": ("true", "false")},
     ),
     Metric(
         "raftchaos_detection_seconds",
         "histogram",
         "seconds",
-        "Time from the start of a fault on this peer until the analyst found the anomaly that it caused",
+        "Time from the start of a fault on this peer until the analyst detected the resulting anomaly",
         buckets=DETECTION_BUCKETS,
     ),
     Metric(
@@ -57,7 +62,7 @@ METRICS: Final = (
         "raftchaos_health_score",
         "gauge",
         "0 to 100",
-        "Health of this peer's node in the last minute, points of each component; NaN where it is unknown",
+        "Health of this peer's node in the last minute, as a total and as points per component; NaN if unknown",
         {"component": HEALTH_COMPONENTS},
     ),
     Metric(
@@ -70,66 +75,67 @@ METRICS: Final = (
         "raftchaos_forecast_error_ratio",
         "gauge",
         "ratio",
-        "Median forecast error of the last insights that came due, divided by the width of the 95 % interval on "
-        "that side; above 1, the interval missed the actual value; NaN before the first is due",
+        "Median forecast error of the most recent due insights, divided by the width of the 95 % interval on "
+        "the side of the error; above 1, the interval missed the actual value; NaN before the first is due",
     ),
     Metric(
         "raftchaos_forecast_coverage_ratio",
         "gauge",
         "ratio",
-        "Share of the last insights that came due whose 95 % interval contained the actual value; NaN before the first "
+        "Fraction of the most recent due insights whose 95 % interval contained the actual value; NaN before the first "
         "is due",
     ),
     Metric(
         "raftchaos_forecast_failures_total",
         "counter",
         "forecasts",
-        "Forecasts that failed, by cause: too few minutes without faults were recorded, they have too many gaps, or "
+        "Forecasts that failed, by cause: too few minutes without faults were recorded, the data has too many gaps, or "
         "a candidate model could not be fitted and another one was used",
         {"reason": FORECAST_FAILURE_REASONS},
     ),
     Metric(
         "raftchaos_forecast_predicted",
         "gauge",
-        "as the metric",
+        "that of the metric",
         f"Value predicted half an hour ahead, {_OF_LAST_DUE_INSIGHT}",
         {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_lower",
         "gauge",
-        "as the metric",
+        "that of the metric",
         f"Lower end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
         {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_upper",
         "gauge",
-        "as the metric",
+        "that of the metric",
         f"Upper end of the 95 % interval {_OF_LAST_DUE_INSIGHT}",
         {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_actual",
         "gauge",
-        "as the metric",
-        f"Actual value at the time {_OF_LAST_DUE_INSIGHT}",
+        "that of the metric",
+        f"Actual value at the forecast time {_OF_LAST_DUE_INSIGHT}",
         {"metric": FORECAST_METRICS},
     ),
     Metric(
         "raftchaos_forecast_crossing_probability",
         "gauge",
         "0 to 1",
-        "Probability, by the newest insight, that the resource is exhausted within half an hour; NaN before the first "
+        "Probability, according to the newest insight, that the resource is exhausted within half an hour; NaN "
+        "before the first "
         "insight",
         {"metric": EXHAUSTIBLE_RESOURCES},
     ),
     Metric(
         "raftchaos_decomposition",
         "gauge",
-        "as the metric; events per five minutes",
+        "that of the metric; events per five minutes",
         "The latest five minutes of a metric, split by STL so that observed = trend + seasonal + remainder; NaN until "
-        "50 minutes are recorded, and for five minutes without a reading",
+        "50 minutes are recorded, and if the latest five minutes have no reading",
         {"metric": FORECAST_METRICS, "component": COMPONENTS},
     ),
     Metric(
@@ -137,7 +143,7 @@ METRICS: Final = (
         "counter",
         "events or messages",
         "Data missing from this peer's recordings, by cause: `queue` if the main process or the analyst did not "
-        "keep up, `late` and `ahead` if the events had a wrong time",
+        "keep up, `late` and `ahead` if an event's timestamp was too old or in the future",
         {"reason": ("queue", "late", "ahead")},
     ),
 )

@@ -31,7 +31,7 @@ METRICS: Final = (
         "raftchaos_node_heartbeat_total",
         "counter",
         "pings",
-        "Pings of the node that this peer answered as the leader",
+        "Pings from the node that this peer answered as the leader",
         {"node": DynamicLabel.NODES},
     ),
     Metric("raftchaos_leader_term", "gauge", "terms", "The current Raft term of this peer"),
@@ -44,19 +44,20 @@ METRICS: Final = (
         cluster_wide=True,
     ),
     Metric("raftchaos_ready", "gauge", "0 or 1", "Whether this peer has caught up, knows a leader and is registered"),
-    Metric("raftchaos_halted", "gauge", "0 or 1", "Whether a halt is in force, as this peer knows it"),
+    Metric("raftchaos_halted", "gauge", "0 or 1", "Whether this peer knows of an active halt"),
     Metric("raftchaos_insecure", "gauge", "0 or 1", "Whether this peer was started with --insecure"),
     Metric(
         "raftchaos_certificate_end_seconds",
         "gauge",
         "seconds",
-        "When this peer's certificate expires, since 1970; 0 without one",
+        "Unix time at which this peer's certificate expires; 0 if it has no certificate",
     ),
     Metric(
         "raftchaos_lease_age_seconds",
         "gauge",
         "seconds",
-        f"Time since this peer sent the ping that last renewed its lease, which ends at {limits.LEASE_SECONDS:g}. "
-        "NaN before the first",
+        "Time since this peer sent the ping that last renewed its lease, which expires after "
+        f"{limits.LEASE_SECONDS:g} s; "
+        "NaN before the first lease",
     ),
 )

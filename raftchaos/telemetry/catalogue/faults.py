@@ -1,4 +1,8 @@
-"""Metrics about the faults that this peer injects and reverts, and about drift from its undo journal."""
+"""Metrics about the faults that this peer injects and reverts, and about drift from its undo journal.
+
+The *undo journal* is the file that records how to revert each active fault. A periodic *drift check* compares the
+journal with the faults that are really active on the machine.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +16,16 @@ FAULT_VALUES: Final = (*FAULTS, OTHER)
 MISMATCH_KINDS: Final = ("missing", "leftOver", "unreadable")
 REVERT_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
 
-_IN_TWO_CHECKS: Final = f"in two checks in a row, {limits.DRIFT_CHECK_INTERVAL:g} s apart for active types"
+_IN_TWO_CHECKS: Final = (
+    f"in two consecutive drift checks ({limits.DRIFT_CHECK_INTERVAL:g} s apart for active fault types)"
+)
 
 METRICS: Final = (
     Metric(
         "raftchaos_fault_injections_total",
         "counter",
         "injections",
-        "Faults that this peer has injected: the first injection after each grant",
+        "Faults that this peer has injected, counted once each time a run is allowed to start",
         {"fault": FAULT_VALUES},
     ),
     Metric(
@@ -32,8 +38,8 @@ METRICS: Final = (
     Metric(
         "raftchaos_revert_failures_total",
         "counter",
-        "tries",
-        "Failed attempts of this peer to revert a fault; it tries again until the fault is reverted",
+        "attempts",
+        "Failed attempts by this peer to revert a fault; the peer retries until the fault is reverted",
         {"fault": FAULT_VALUES},
     ),
     Metric(
@@ -48,21 +54,21 @@ METRICS: Final = (
         "raftchaos_wanted_faults",
         "gauge",
         "faults",
-        "Active faults in this peer's undo journal, at the last check of the machine",
+        "Active faults in this peer's undo journal, at the last drift check",
         {"fault": FAULT_VALUES},
     ),
     Metric(
         "raftchaos_observed_faults",
         "gauge",
         "faults",
-        "Active faults that this peer read back from its processes and kernel, at the same check",
+        "Active faults that this peer read back from its processes and kernel, at the last drift check",
         {"fault": FAULT_VALUES},
     ),
     Metric(
         "raftchaos_fault_mismatches",
         "gauge",
         "faults",
-        f"Faults for which undo journal and machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
+        f"Faults for which the undo journal and the machine disagreed {_IN_TWO_CHECKS}: `missing` is not active, "
         "`leftOver` is active without an undo record, `unreadable` could not be read",
         {"kind": MISMATCH_KINDS},
     ),

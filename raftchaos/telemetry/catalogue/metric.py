@@ -21,11 +21,11 @@ class DynamicLabel(Enum):
     """
 
     NODES = "names of the registered nodes"
-    MEMBERS = "names of the registered nodes; only at the leader"
+    MEMBERS = "names of the registered nodes; exported only by the leader"
     VOTERS = "names of the other voters"
     SELF = "the name of this peer"
-    RUNNING = f"ids of tasks that run, pause, revert or recover (the newest {limits.MAX_TASK_SERIES})"
-    TASKS = f"{RUNNING} and of the last {limits.MAX_TASK_SERIES} that ended"
+    RUNNING = f"ids of running, paused, reverting or recovering tasks (the newest {limits.MAX_TASK_SERIES})"
+    TASKS = f"{RUNNING} and of the last {limits.MAX_TASK_SERIES} finished tasks"
     ENDPOINTS = f"the first {limits.MAX_ENDPOINT_SERIES} endpoints that are still in use, and `{OTHER}`"
     OPERATIONS = f"the first {limits.MAX_OPERATION_NAMES} commands and queries that are still in use, and `{OTHER}`"
     PROXY = "the proxy of the operation"
@@ -63,7 +63,8 @@ class Metric:
     cluster_wide: bool = False
     """Whether the metric describes the whole cluster, so that every peer exports it.
 
-    Query such a metric with `max by (job, …)` and its labels. A counter still counts from the start of its own peer.
+    Query such a metric with `max by (job, …)`, grouping by its labels too. Each peer's counter still starts from zero
+    when that peer starts.
     """
     buckets: tuple[float, ...] = ()
 

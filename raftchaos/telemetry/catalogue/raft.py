@@ -16,8 +16,8 @@ METRICS: Final = (
         "raftchaos_raft_quorum_margin",
         "gauge",
         "peers",
-        "How many more of the voters that this peer reaches may be lost before it reaches no majority; a negative "
-        "value is the number missing",
+        "Number of reachable voters that this peer can lose and still reach a majority; a negative value is the "
+        "number of voters missing for a majority",
     ),
     Metric("raftchaos_raft_voters", "gauge", "peers", "Voting members of the cluster"),
     Metric("raftchaos_raft_voters_reachable", "gauge", "peers", "Voters that this peer reaches, itself included"),
@@ -26,7 +26,7 @@ METRICS: Final = (
         "raftchaos_raft_link",
         "gauge",
         "0 or 1",
-        "Whether this peer is connected to that voter",
+        "Whether this peer is connected to the voter that the `peer` label names",
         {"node": DynamicLabel.SELF, "peer": DynamicLabel.VOTERS},
     ),
     Metric("raftchaos_raft_log_index", "gauge", "index", "Index of the last entry in this peer's Raft log"),
@@ -43,14 +43,14 @@ METRICS: Final = (
         "raftchaos_raft_member_behind_entries",
         "gauge",
         "entries",
-        "Committed entries that the member has not yet confirmed to this peer, the leader",
+        "Committed entries that the member has not yet acknowledged; exported only by the leader",
         {"node": DynamicLabel.MEMBERS},
     ),
     Metric(
         "raftchaos_raft_commit_seconds",
         "histogram",
         "seconds",
-        "Time from a proposal of this peer until it was applied here",
+        "Time from when this peer proposed a command until it applied the command",
         buckets=COMMIT_BUCKETS,
     ),
     Metric(
@@ -64,7 +64,7 @@ METRICS: Final = (
         "raftchaos_raft_tick_late_seconds",
         "histogram",
         "seconds",
-        "How late Raft's timer was, which sends the leader's messages and starts elections",
+        "Delay of the Raft timer that sends the leader's messages and starts elections",
         buckets=LATE_BUCKETS,
     ),
     Metric(
@@ -83,7 +83,7 @@ METRICS: Final = (
         "raftchaos_raft_state_hash",
         "gauge",
         "48 bits",
-        "The first 48 bits of that hash. Peers of one release with equal `raftchaos_raft_state_hash_index` have equal "
-        "hashes, or their states differ",
+        "The first 48 bits of the state's hash. If peers with the same release and `raftchaos_raft_state_hash_index` "
+        "have different hashes, their states have diverged",
     ),
 )

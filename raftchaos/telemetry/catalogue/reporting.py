@@ -15,8 +15,8 @@ METRICS: Final = (
     Metric(
         "raftchaos_notice_attempts_total",
         "counter",
-        "tries",
-        "Attempts of this peer, as the leader, to deliver a notice to a receiver",
+        "attempts",
+        "Attempts by this peer, as the leader, to deliver a notice to a receiver",
         {"notifier": NOTIFIER_TYPES, "result": (SENT, FAILED)},
     ),
     Metric(
@@ -30,13 +30,13 @@ METRICS: Final = (
         "raftchaos_notices_dropped_total",
         "counter",
         "notices",
-        "Notices dropped for newer ones before every receiver had them",
+        "Notices that were dropped in favor of newer ones before reaching every receiver",
         cluster_wide=True,
     ),
     Metric(
         "raftchaos_audit_lost_total",
         "counter",
         "lines",
-        "Lines of the audit trail that this peer could not write to its disk, or not in time",
+        "Lines of the audit trail that this peer lost because its disk failed or was too slow",
     ),
 )

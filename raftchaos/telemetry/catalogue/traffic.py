@@ -1,6 +1,6 @@
 """Metrics about the traffic through this peer's proxies and the effects of faults on it.
 
-The data plane counts them from the time that it started.
+The data plane, which is the process that runs the proxies, counts from the time that it started.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ METRICS: Final = (
         "raftchaos_requests_total",
         "counter",
         "requests",
-        "Requests and calls over HTTP/2 through the proxies, by status; `broken` responses were never complete",
+        "HTTP requests and HTTP/2 calls through the proxies, by status; `broken` means that the response was "
+        "incomplete",
         {"status": STATUSES},
     ),
     Metric(
         "raftchaos_oldest_request_seconds",
         "gauge",
         "seconds",
-        "Age of the oldest request without a response; 0 if none waits",
+        "Age of the oldest request without a response; 0 if no request is waiting",
     ),
     Metric(
         "raftchaos_latency_observed_seconds",
@@ -39,7 +40,7 @@ METRICS: Final = (
         "raftchaos_latency_injected_seconds",
         "histogram",
         "seconds",
-        "Delays that faults added to requests, responses and bursts of other protocols, within 1 %",
+        "Delays that faults added to requests, responses, and bursts of data in other protocols, within 1 %",
         buckets=LATENCY_BUCKETS,
     ),
     Metric(
@@ -52,7 +53,7 @@ METRICS: Final = (
         "raftchaos_endpoint_affected_total",
         "counter",
         "requests",
-        "Requests that a fault has answered, changed or delayed, or on whose connection a fault acts on bytes, "
+        "Requests that a fault has answered, changed or delayed, or whose connection had a byte-level fault, "
         "by endpoint",
         {"endpoint": DynamicLabel.ENDPOINTS},
     ),
@@ -68,7 +69,7 @@ METRICS: Final = (
         "raftchaos_operations_total",
         "counter",
         "requests",
-        "Commands and queries to databases and brokers, by name: `GET`, `update orders`",
+        "Commands and queries to databases and brokers, by name, such as `GET` or `update orders`",
         _OPERATION_LABELS,
     ),
     Metric(

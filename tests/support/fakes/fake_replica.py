@@ -199,9 +199,9 @@ class InMemoryReplica:
     ) -> ProposalResult:
         """See ReplicatedLog."""
         if self._in_flight >= limits.MAX_PROPOSALS_IN_FLIGHT:
-            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes already wait on this peer")
+            raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes are already waiting on this peer")
         if len(command) > limits.MAX_COMMAND_BYTES:
-            raise Refused(f"the command has {len(command)} bytes, at most {limits.MAX_COMMAND_BYTES} are allowed")
+            raise Refused(f"the command has {len(command)} bytes, but at most {limits.MAX_COMMAND_BYTES} are allowed")
         self._in_flight += 1
         sent = False
         try:
@@ -285,7 +285,7 @@ class InMemoryReplica:
         voters = self._network.voters
         if name not in voters and len(voters) >= limits.MAX_VOTERS:
             raise Refused(
-                f"{name} cannot vote: there are {len(voters)} voters, at most {limits.MAX_VOTERS} are allowed"
+                f"{name} cannot vote: there are {len(voters)} voters, and at most {limits.MAX_VOTERS} are allowed"
             )
         self._check_reaches(name, raft_address, timeout)
         self._network.observers.discard(name)

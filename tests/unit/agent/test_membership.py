@@ -253,7 +253,7 @@ def test_the_eighth_peer_observes_and_is_not_promoted() -> None:
             await members.of["b"].join(joining(name), "")
         await until(lambda: members.cluster.observers == {"h", "i"})
         assert members.voters == list("abcdefg")
-        with pytest.raises(Refused, match="7 voters, at most 7"):
+        with pytest.raises(Refused, match="7 voters, and at most 7"):
             await members.of["b"].promote("h")
         await members.of["b"].remove("g")
         await members.of["b"].promote("h")

@@ -242,7 +242,7 @@ def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
     answer, refused = told
     assert answer == QueryResult(7, b"[1.5]")
     assert (refused.number, refused.code) == (7, "usage")
-    assert "expected a shorter range" in refused.message
+    assert "use a shorter time range" in refused.message
 
 
 async def test_a_question_that_is_too_large_is_refused(tmp_path: Path) -> None:

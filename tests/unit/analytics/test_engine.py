@@ -201,7 +201,7 @@ def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], mi
     start, end = (None if minute is None else START + 60.0 * minute for minute in faults)
     assert start is not None
     engine.know_faults([KnownFault("a", start, end)])
-    with pytest.raises(UsageError, match=r"found faults in \d+ of \d+ minutes of latency_p95"):
+    with pytest.raises(UsageError, match=r"latency_p95: faults affected \d+ of \d+ minutes"):
         engine.forecast("latency_p95", 10)
     assert engine.generate_insights() == []
 
@@ -257,9 +257,9 @@ def test_bad_questions_are_answered_with_what_is_known() -> None:
     engine = AdvancedAnalyticsEngine(recorded(5))
     with pytest.raises(NotFound, match="expected one of total_events"):
         engine.analyze_trend("nonsense", START, START + 60)
-    with pytest.raises(UsageError, match="found the range"):
+    with pytest.raises(UsageError, match="invalid range"):
         engine.analyze_trend("total_events", START + 60, START)
-    with pytest.raises(UsageError, match="expected 30 or more"):
+    with pytest.raises(UsageError, match="needs at least 30"):
         engine.forecast("total_events")
 
 

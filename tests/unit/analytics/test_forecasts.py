@@ -228,9 +228,9 @@ def test_a_single_past_outage_does_not_make_another_likely() -> None:
         ({"crossing_probability": 0.6, "crossing_at": 600.0}, "Plan ahead: disk is likely to exceed 90 in about"),
         ({"crossing_probability": 0.2, "crossing_at": 600.0}, "Watch disk: it may exceed 90 in about 10 min ("),
         ({"crossing_probability": 0.0}, "No action needed: disk should stay below 90 (probability above 99 %)."),
-        ({}, "No action needed: disk should be about 50 in 30 min. If it is below 40 or above 60, check"),
-        ({"low": 0.0}, "If it is above 60, check"),
-        ({"low": 50.0, "high": 50.0}, "If it is different, check"),
+        ({}, "No action needed: disk should be about 50 in 30 min. If it turns out below 40 or above 60, check"),
+        ({"low": 0.0}, "If it turns out above 60, check"),
+        ({"low": 50.0, "high": 50.0}, "If it turns out different, check"),
         ({"low": 0.0, "high": 100.0}, "disk varies too much to be predicted 30 min ahead."),
     ],
 )

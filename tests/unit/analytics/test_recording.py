@@ -282,7 +282,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
     ):
         with pytest.raises(UsageError, match=r"found .* expected"):
             analytics.record_event("request", **{"at": T0, **wrong})  # type: ignore[arg-type]
-    with pytest.raises(UsageError, match="one for each"):
+    with pytest.raises(UsageError, match=r"but there are \d+ timestamps"):
         analytics.record_events([T0, T0], "request", endpoint=["/a"])
     with pytest.raises(UsageError, match="expected"):
         analytics.record_events([T0, math.nan], "request")

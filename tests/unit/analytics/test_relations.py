@@ -98,9 +98,9 @@ def test_an_impact_needs_a_before_and_a_during_and_says_when_there_is_little() -
     found = impact_by_time("errors", "a minute", values, values.times[2], values.times[4])
     assert (found.effect.value, found.effect.low) == (20.0, None)
     assert found.sentence == "+20 a minute errors (too little independent data for an interval)"
-    with pytest.raises(UsageError, match="expected an end after its start"):
+    with pytest.raises(UsageError, match="must be after start"):
         impact_by_time("errors", "", values, 10.0, 10.0)
-    with pytest.raises(UsageError, match="found 0 values of errors before"):
+    with pytest.raises(UsageError, match=r"errors needs readings .* has 0 before"):
         impact_by_time("errors", "", values, values.times[0], values.times[4])
 
 
@@ -111,8 +111,11 @@ def test_errors_have_one_unit_whatever_they_are_compared_with() -> None:
 
 
 def test_the_sentence_of_a_report() -> None:
-    assert describe_effect("requests", "", Estimate(value=5.0, low=4.0, high=6.0)) == "+5 requests (95 % 4 to 6)"
-    assert describe_effect("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8)) == "+212 ms p95 (95 % 180 to 240)"
+    assert describe_effect("requests", "", Estimate(value=5.0, low=4.0, high=6.0)) == "+5 requests (95 % CI: 4 to 6)"
+    assert (
+        describe_effect("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8))
+        == "+212 ms p95 (95 % CI: 180 to 240)"
+    )
     words = describe_effect("error_ratio", "", Estimate(value=0.179, low=None, high=None))
     assert words.startswith("+0.179 share of errors (")
 

@@ -57,7 +57,7 @@ def test_labels_as_words() -> None:
         peer_settings({"label": ("zone",)})
     with pytest.raises(UsageError, match="zone=a b"):
         peer_settings({"label": ("zone=a b",)})
-    with pytest.raises(UsageError, match="found 7 in the label rack=7, expected a text, in quotes"):
+    with pytest.raises(UsageError, match="found 7 in the label rack=7, expected a string in quotes"):
         peer_settings({}, {"label": {"rack": 7}})
 
 
@@ -105,7 +105,7 @@ def test_a_peer_may_listen_where_others_reach_it(flag: str) -> None:
 @pytest.mark.parametrize(
     ("flags", "word"),
     [
-        ({"tls-cert": "a"}, "all of them or none"),
+        ({"tls-cert": "a"}, "must be given together"),
         ({"tls-cert": "a", "tls-key": "b", "tls-ca": "c", "insecure": True}, "--insecure"),
         ({"certificate-seconds": 0}, "certificate-seconds"),
         ({"metrics-allow": ["here"]}, "--metrics-allow"),
@@ -130,7 +130,7 @@ def test_an_address_that_stands_for_all_needs_one_to_advertise() -> None:
         ({"advertise": "host:80"}, "--advertise"),
         ({"log-level": "loud"}, "log level"),
         ({"environment": "Prod!"}, "--environment"),
-        ({"listen": "127.0.0.1:7481"}, "two ports"),
+        ({"listen": "127.0.0.1:7481"}, "different ports"),
     ],
 )
 def test_wrong_words(flags: dict[str, object], words: str) -> None:
@@ -163,7 +163,7 @@ def test_toxiproxy_s_clients_are_answered_on_loopback_only_unless_the_peer_is_in
     for address in ("8474", "127.0.0.1", "127.0.0.1:0"):
         with pytest.raises(UsageError, match="toxiproxy-listen"):
             peer_settings({"toxiproxy-listen": address})
-    with pytest.raises(UsageError, match=r"two ports|a separate port"):
+    with pytest.raises(UsageError, match=r"different ports|a separate port"):
         peer_settings({"toxiproxy-listen": DEFAULT_API})
     config = read_config(written(tmp_path, "toxiproxy-listen: 127.0.0.1:8474\n"))
     assert peer_settings({}, config).toxiproxy_listen == "127.0.0.1:8474"

@@ -107,7 +107,7 @@ async def test_what_comes_after_an_answer_is_not_that_to_the_next_request(
 
 async def test_a_request_without_an_answer_is_not_sent_again(pool: ConnectionPool, listener: Listener) -> None:
     await ask(pool, listener, "/kept")
-    with pytest.raises(IncompleteResponseError, match="its response was cut off, or is not HTTP"):
+    with pytest.raises(IncompleteResponseError, match="the response was cut off, or is not HTTP"):
         await ask(pool, listener, "/silent")
     assert listener.asked == ["/kept", "/silent"]
 

@@ -211,7 +211,7 @@ def test_a_host_that_sends_many_does_not_fill_the_log(caplog: pytest.LogCaptureF
         for port in range(1_000):
             complaints.record(("10.0.0.1", port), "rude")
     assert len(caplog.records) < 50
-    assert "more are not logged for now" in caplog.records[-1].getMessage()
+    assert "not logging further ones for now" in caplog.records[-1].getMessage()
 
 
 def test_a_peer_that_joins_does_not_read_like_a_failure(caplog: pytest.LogCaptureFixture) -> None:

@@ -96,7 +96,7 @@ async def test_no_eighth_voter(either: Cluster) -> None:
     await either.grow(*"abcdefg")
     await add_observer(either, "h")
     leader = await either.leader()
-    with pytest.raises(Refused, match="7 voters, at most 7"):
+    with pytest.raises(Refused, match="7 voters, and at most 7"):
         await leader.add_voter("h", either.address("h"), timeout=5)
     assert leader.status().observers == ("h",)
 

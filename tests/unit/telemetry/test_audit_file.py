@@ -195,7 +195,7 @@ async def test_a_line_that_somebody_has_damaged_is_left_out_and_told(
     again = trail.start()
     give(again, trail.decide(1))
     assert await everything(again) == [2, 4, 6, 8, (9, 10), 12]
-    assert "was damaged, and is left out" in caplog.text
+    assert "skipped a damaged line" in caplog.text
 
 
 async def test_a_disk_that_is_full_when_a_new_file_begins(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -151,7 +151,7 @@ async def test_a_toxic_of_any_name_can_be_removed(api: ToxiproxyApiDriver, name:
         ("POST", "/proxies", b"\xff", 400, "bad request body"),
         ("POST", "/proxies", b"[" * 100_000, 400, "bad request body"),
         ("POST", "/proxies", b"[" * 30 + b"]" * 30, 400, "bad request body"),
-        ("POST", "/proxies", b" " * (limits.MAX_DOCUMENT_BYTES + 1), 413, "found a body of more than"),
+        ("POST", "/proxies", b" " * (limits.MAX_DOCUMENT_BYTES + 1), 413, "the request body is too large (more than"),
         ("GET", "/proxies/none", None, 404, "proxy not found"),
         ("PATCH", "/proxies/none", {}, 404, "proxy not found"),
         ("DELETE", "/proxies/none", None, 404, "proxy not found"),
