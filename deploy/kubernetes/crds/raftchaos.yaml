@@ -21,8 +21,8 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: 'An experiment: steps that inject faults, and the nodes or pods that they target. The same document as
-          in the files of `raftchaos run`.'
+        description: 'An experiment: steps that inject faults, and the nodes or pods that they target. This is the same document
+          that `raftchaos run` reads from a file.'
         required:
         - spec
         properties:
@@ -37,20 +37,21 @@ spec:
             type: object
             properties:
               description:
-                description: The question that the experiment answers, for people.
+                description: Free text that states the question that the experiment answers.
                 type: string
                 default: ''
                 maxLength: 4096
               environment:
-                description: Which environment it is meant for, such as prod. Nodes whose peers were started with `--environment`
-                  accept only experiments with the same value.
+                description: The environment that the experiment is meant for, such as prod. Nodes whose peers were started
+                  with `--environment` accept only experiments with the same value.
                 type: string
                 pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                 minLength: 1
                 maxLength: 63
               coordinationMode:
-                description: 'parallel: all targets run a step together; sequential: one target after another runs all steps;
-                  leaderAssigned: each step is given to the least loaded target; peerToPeer: targets take the steps themselves.'
+                description: 'How steps are distributed among the targets. parallel: all targets run a step together; sequential:
+                  one target after another runs all steps; leaderAssigned: each step is assigned to the least loaded target;
+                  peerToPeer: targets claim steps themselves.'
                 type: string
                 enum:
                 - parallel
@@ -59,7 +60,7 @@ spec:
                 - peerToPeer
                 default: parallel
               targetNodes:
-                description: 'Which nodes; default: all active ones.'
+                description: 'The nodes to target; default: all active nodes.'
                 type: object
                 properties:
                   names:
@@ -74,18 +75,19 @@ spec:
                       minLength: 1
                       maxLength: 63
                   selector:
-                    description: Labels that a node must have, all of them.
+                    description: Labels that a node must all have.
                     type: object
                     maxProperties: 64
                     additionalProperties:
                       type: string
                   count:
-                    description: This many of these nodes; in the mode peerToPeer, how many take each step.
+                    description: Number of matching nodes to target. In peerToPeer mode, the number of nodes that run each
+                      step.
                     type: integer
                     minimum: 1
                     maximum: 500
                   percent:
-                    description: Percentage of these nodes, 1 to 100, rounded up, at least one node.
+                    description: Percentage of the matching nodes to target, 1 to 100, rounded up to at least one node.
                     type: integer
                     minimum: 1
                     maximum: 100
@@ -102,12 +104,12 @@ spec:
                 - rule: '!has(self.count) || !has(self.percent)'
                   message: count or percent, not both
               variables:
-                description: Values by name; `{{ name }}` stands for one of them elsewhere.
+                description: Named values that other fields can refer to as `{{ name }}`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               steadyState:
-                description: Conditions that the service must meet before the first fault (otherwise none is injected), while
-                  the steps run (otherwise the task is aborted), and after them.
+                description: Conditions that the service must meet before the first fault (otherwise no fault is injected),
+                  while the steps run (otherwise the task is aborted), and after the steps.
                 type: array
                 maxItems: 32
                 items:
@@ -119,7 +121,7 @@ spec:
                   - type
                   properties:
                     name:
-                      description: Name of the probe, unique in the orchestration.
+                      description: Name of the probe, unique within the experiment.
                       type: string
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
@@ -143,12 +145,12 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     expect:
-                      description: The expected result, by type of probe.
+                      description: The expected result. Its fields depend on the type of the probe.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     during:
-                      description: 'When it must hold: before the first fault, while the steps run (chaos), after them; default
-                        all three.'
+                      description: 'When the probe must pass: before (the first fault), chaos (while the steps run), after
+                        (the steps); default all three.'
                       type: array
                       default:
                       - before
@@ -163,8 +165,8 @@ spec:
                         - chaos
                         - after
                     from:
-                      description: 'Which nodes run the probe: one (the default; another takes over if it is lost), targets,
-                        {names} or {selector}.'
+                      description: 'The nodes that run the probe: one (the default; another node takes over if that one is
+                        lost), targets, {names} or {selector}.'
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
                       description: How often the probe runs, in seconds, 0.1 to 3600; default 1.
@@ -180,36 +182,36 @@ spec:
                       minimum: 0
                       exclusiveMinimum: true
                     hiccupSeconds:
-                      description: How long a burst of failures is tolerated, in seconds, 0 to 600; default 5. With less,
-                        a breach is found sooner, and more tasks are aborted although their service is healthy.
+                      description: Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value
+                        detects a breach sooner, but aborts more tasks whose service is healthy.
                       type: integer
                       default: 5
                       minimum: 0
                       maximum: 600
                     failureThreshold:
-                      description: How many bad or missing results in a row end a step early because the service is broken,
-                        1 to 100; default 3.
+                      description: Number of consecutive bad or missing results after which a step ends early because the
+                        service is broken, 1 to 100; default 3.
                       type: integer
                       default: 3
                       minimum: 1
                       maximum: 100
                     successThreshold:
-                      description: Minimum number of good results in a row for the service to count as healthy, 1 to 100;
-                        default 1.
+                      description: Number of consecutive good results that are required for the service to count as healthy,
+                        1 to 100; default 1.
                       type: integer
                       default: 1
                       minimum: 1
                       maximum: 100
               recoverWithinSeconds:
-                description: How long after the last fault the service may need until the steady state holds again, in seconds,
-                  above 0, at most a day; default 60.
+                description: Time that the service has to return to its steady state after the last fault, in seconds, above
+                  0, at most a day; default 60.
                 type: number
                 default: 60.0
                 maximum: 86400.0
                 minimum: 0
                 exclusiveMinimum: true
               load:
-                description: Requests that a service gets from the acceptance of the task until its end.
+                description: Requests that raftchaos sends to a service from the time the task is accepted until it ends.
                 type: array
                 maxItems: 10
                 items:
@@ -224,11 +226,12 @@ spec:
                   properties:
                     url:
                       description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed,
-                        and a status of 400 or above is a failure. With a ledger also Redis, PostgreSQL or Kafka.
+                        and a status of 400 or above is a failure. With `ledger`, it may also be a Redis, PostgreSQL or Kafka
+                        URL.
                       type: string
                       maxLength: 1024
                     address:
-                      description: 'HOST:PORT in place of a URL: connections are made and closed.'
+                      description: HOST:PORT to use instead of a URL; each request only opens and closes a connection.
                       type: string
                     requestsPerSecond:
                       description: Requests per second, in total over all sending nodes, above 0, at most 1000.
@@ -241,14 +244,14 @@ spec:
                       type: string
                       default: GET
                     headers:
-                      description: Headers of the requests by name. X-Request-ID is given to each request.
+                      description: Headers of the requests by name. Each request also gets an X-Request-ID.
                       type: object
                       maxProperties: 64
                       additionalProperties:
                         type: string
                         maxLength: 1024
                     body:
-                      description: Body of the requests, text, or data that is sent as JSON.
+                      description: 'Body of the requests: either text, or data that is sent as JSON.'
                       type: string
                       maxLength: 4096
                     caFile:
@@ -260,57 +263,59 @@ spec:
                       type: boolean
                       default: true
                     timeoutSeconds:
-                      description: Seconds after its scheduled time at which a request without a complete response fails,
-                        above 0, at most 60; default 5.
+                      description: Request timeout in seconds, from the scheduled send time to the complete response; above
+                        0, at most 60; default 5.
                       type: number
                       default: 5.0
                       maximum: 60.0
                       minimum: 0
                       exclusiveMinimum: true
                     ledger:
-                      description: 'Each request writes a numbered record, and after the faults all that were confirmed must
-                        be there: `{}`, or {read, ordered, allow, retries, settleSeconds}.'
+                      description: 'Write audit: each request writes a numbered record, and every confirmed record must still
+                        exist after the faults. Either `{}` or {read, ordered, allow, retries, settleSeconds}.'
                       type: object
                       properties:
                         read:
-                          description: 'Where the records are read; if omitted, where they are written. Required for HTTP:
-                            with `{record}`, the URL is requested for each record, and 404 or 410 means that it is missing;
-                            without it, one response lists all records. A response must contain the names of its records.'
+                          description: URL from which the records are read back; if omitted, the URL to which they are written.
+                            Required for HTTP. If the URL contains `{record}`, it is requested once for each record, and 404
+                            or 410 means that the record is missing. Otherwise, a single response must list all records. A
+                            response must contain the names of its records.
                           type: string
                           maxLength: 1024
                         ordered:
-                          description: 'For HTTP: the single response lists the records in the order of their writes, so the
-                            order can be checked; default false. For other stores the order is always checked.'
+                          description: 'For HTTP: whether the single response lists the records in the order of their writes,
+                            so that the order can be checked; default false. For other stores, the order is always checked.'
                           type: boolean
                           default: false
                         allow:
-                          description: 'What does not fail the experiment, and is only counted: lost, doubled, outOfOrder;
+                          description: 'Defects that are counted but do not fail the experiment: lost, doubled, outOfOrder;
                             if omitted, none.'
                           x-kubernetes-preserve-unknown-fields: true
                         retries:
-                          description: How often a failed write is sent again, as clients do, 0 to 5; default 0. All tries
-                            share timeoutSeconds equally.
+                          description: Maximum number of times that a failed write is retried, as a real client would, 0 to
+                            5; default 0. timeoutSeconds is divided equally among all attempts.
                           type: integer
                           default: 0
                           minimum: 0
                           maximum: 5
                         settleSeconds:
-                          description: How long after the last fault the records are read, in seconds; default 15. A demoted
-                            Redis confirms writes for 11 s, and loses them only then. With `read`, records that are missing
-                            get as long again to show.
+                          description: Delay between the last fault and reading the records back, in seconds; default 15.
+                            A demoted Redis master keeps confirming writes for 11 s before it discards them. If `read` is
+                            set, missing records get the same time again to appear.
                           type: number
                           default: 15.0
                           minimum: 0
                           maximum: 86400.0
                     name:
-                      description: Name of the load, unique in the orchestration; probes of traffic name it.
+                      description: Name of the load, unique within the experiment. Traffic probes refer to the load by this
+                        name.
                       type: string
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
                       maxLength: 63
                     from:
-                      description: 'Which nodes send it: one (the default; another takes over if it is lost), targets, {names}
-                        or {selector}; they share the rate.'
+                      description: 'The nodes that send the load: one (the default; another node takes over if that one is
+                        lost), targets, {names} or {selector}. The request rate is divided among them.'
                       x-kubernetes-preserve-unknown-fields: true
               steps:
                 description: The steps, which run one after another.
@@ -325,7 +330,7 @@ spec:
                   - name
                   properties:
                     name:
-                      description: Name of the step, unique in the orchestration.
+                      description: Name of the step, unique within the experiment.
                       type: string
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
@@ -335,7 +340,7 @@ spec:
                       type: string
                       minLength: 1
                     faults:
-                      description: 'Instead of scenario: several faults, active together, each {type, parameters}.'
+                      description: 'Alternative to scenario: several faults that are active together, each {type, parameters}.'
                       type: array
                       minItems: 1
                       maxItems: 16
@@ -355,98 +360,99 @@ spec:
                             maxProperties: 64
                             x-kubernetes-preserve-unknown-fields: true
                     orchestration:
-                      description: 'Instead of scenario: the name of another ChaosOrchestration in the same files, all steps
-                        of which are done here. It may contain only `steps`, and is not run by itself.'
+                      description: 'Alternative to scenario: the name of another ChaosOrchestration in the same files, whose
+                        steps run in place of this step. That document may contain only `steps`, and is not run on its own.'
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
                       maxLength: 63
                     durationSeconds:
-                      description: How long the faults last, in seconds, above 0, at most a day; default 60. What is done
-                        once, such as a kill, is over earlier if its target serves again.
+                      description: How long the faults last, in seconds, above 0, at most a day; default 60. A one-shot fault,
+                        such as a kill, ends earlier if its target is serving again.
                       type: number
                       default: 60.0
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     delayBeforeSeconds:
-                      description: How long the step waits before its faults start, in seconds; default 0.
+                      description: Delay before the step's faults start, in seconds; default 0.
                       type: number
                       default: 0.0
                       minimum: 0
                       maximum: 86400.0
                     continueOnFailure:
-                      description: Whether the task continues if this step fails; default false. It may then pass though a
-                        node was lost, but not if a fault could not be injected.
+                      description: Whether the task continues if this step fails; default false. The task can then still pass
+                        if a node was lost, but not if a fault could not be injected.
                       type: boolean
                       default: false
                     parameters:
-                      description: Parameters of the faults; they replace those of the scenario.
+                      description: Parameters of the faults. They override the scenario's parameters.
                       type: object
                       maxProperties: 64
                       x-kubernetes-preserve-unknown-fields: true
                     retries:
-                      description: How many new attempts follow if a fault fails, or if its node is lost and another one can
-                        take over (leaderAssigned, peerToPeer), 0 to 10; if omitted, one after a loss, none after a failure.
-                        What cannot be reverted is never repeated once it may have happened.
+                      description: Maximum number of retries, 0 to 10. A step is retried if a fault fails, or if its node
+                        is lost and another node can take over (leaderAssigned, peerToPeer). If omitted, the step is retried
+                        once after a lost node, and not after a failure. A one-shot fault is never retried if it may already
+                        have happened.
                       type: integer
                       minimum: 0
                       maximum: 10
                     backoffSeconds:
-                      description: How long the first new attempt after a failure waits, in seconds; each further one waits
-                        twice as long. If omitted, 1.
+                      description: Delay before the first retry after a failure, in seconds; if omitted, 1. The delay doubles
+                        with each further retry.
                       type: number
                       minimum: 0
                       maximum: 86400.0
                     targetPods:
-                      description: Which Kubernetes pods; if omitted, those of the document.
+                      description: The Kubernetes pods to target; if omitted, the experiment's targets.
                       type: object
                       properties:
                         selector:
-                          description: Labels that a pod must have, all of them; if omitted, all pods of `namespace`.
+                          description: Labels that a pod must all have; if omitted, all pods in `namespace`.
                           type: object
                           maxProperties: 64
                           additionalProperties:
                             type: string
                         namespace:
-                          description: Their namespace; if omitted, that of the document, or `default`.
+                          description: Namespace of the pods; if omitted, the document's namespace, or `default`.
                           type: string
                           pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                           minLength: 1
                           maxLength: 63
                         nodeSelector:
-                          description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                            or kubernetes.io/hostname; if omitted, on any node.
+                          description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                            or kubernetes.io/hostname; if omitted, any node.
                           type: object
                           maxProperties: 64
                           additionalProperties:
                             type: string
                         count:
-                          description: How many of these pods; if omitted, one.
+                          description: Number of matching pods to target; if omitted, one.
                           type: integer
                           minimum: 1
                           maximum: 100
                         percent:
-                          description: Percentage of these pods, 1 to 100, rounded up, at least one pod.
+                          description: Percentage of the matching pods to target, 1 to 100, rounded up to at least one pod.
                           type: integer
                           minimum: 1
                           maximum: 100
                         container:
-                          description: The container in which process faults and resource loads are injected; if omitted,
-                            the first.
+                          description: The container into which process and resource faults are injected; if omitted, the
+                            pod's first container.
                           type: string
                           pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                           minLength: 1
                           maxLength: 63
                         port:
-                          description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those
-                            that the service or the containers name.
+                          description: The TCP port that is affected by proxy faults such as latency or http_error; if omitted,
+                            all ports declared by the service or the containers.
                           type: integer
                           minimum: 1
                           maximum: 65535
                         names:
-                          description: 'Instead of `selector`: names of pods, such as database-0 of a StatefulSet; all of
-                            them, unless `count` or `percent` says fewer.'
+                          description: 'Alternative to `selector`: names of pods, such as database-0 of a StatefulSet. All
+                            named pods are targeted, unless `count` or `percent` selects fewer.'
                           type: array
                           minItems: 1
                           maxItems: 100
@@ -464,7 +470,7 @@ spec:
                       - rule: '!has(self.names) || !has(self.selector) || size(self.selector) == 0'
                         message: names or selector, not both
                     targetServices:
-                      description: Kubernetes services whose pods are the targets; if omitted, those of the document.
+                      description: Kubernetes services whose pods are targeted; if omitted, the experiment's targets.
                       type: array
                       maxItems: 16
                       items:
@@ -480,38 +486,38 @@ spec:
                             additionalProperties:
                               type: string
                           namespace:
-                            description: Their namespace; if omitted, that of the document, or `default`.
+                            description: Namespace of the pods; if omitted, the document's namespace, or `default`.
                             type: string
                             pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                             minLength: 1
                             maxLength: 63
                           nodeSelector:
-                            description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                              or kubernetes.io/hostname; if omitted, on any node.
+                            description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                              or kubernetes.io/hostname; if omitted, any node.
                             type: object
                             maxProperties: 64
                             additionalProperties:
                               type: string
                           count:
-                            description: How many of these pods; if omitted, one.
+                            description: Number of matching pods to target; if omitted, one.
                             type: integer
                             minimum: 1
                             maximum: 100
                           percent:
-                            description: Percentage of these pods, 1 to 100, rounded up, at least one pod.
+                            description: Percentage of the matching pods to target, 1 to 100, rounded up to at least one pod.
                             type: integer
                             minimum: 1
                             maximum: 100
                           container:
-                            description: The container in which process faults and resource loads are injected; if omitted,
-                              the first.
+                            description: The container into which process and resource faults are injected; if omitted, the
+                              pod's first container.
                             type: string
                             pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                             minLength: 1
                             maxLength: 63
                           port:
-                            description: The TCP port that proxy faults affect, such as latency or http_error; if omitted,
-                              those that the service or the containers name.
+                            description: The TCP port that is affected by proxy faults such as latency or http_error; if omitted,
+                              all ports declared by the service or the containers.
                             type: integer
                             minimum: 1
                             maximum: 65535
@@ -525,8 +531,8 @@ spec:
                         - rule: '!has(self.count) || !has(self.percent)'
                           message: count or percent, not both
                     search:
-                      description: 'Finds the strongest fault that the service survives: {parameter, from, to}. Needs steadyState
-                        and the mode parallel.'
+                      description: 'Finds the strongest fault that the service survives: {parameter, from, to}. Requires steadyState
+                        and coordinationMode: parallel.'
                       type: object
                       required:
                       - parameter
@@ -534,16 +540,17 @@ spec:
                       - to
                       properties:
                         parameter:
-                          description: Name of the parameter that changes, such as latencyMs.
+                          description: Name of the fault parameter to vary, such as latencyMs.
                           type: string
                           minLength: 1
                         from:
-                          description: Its weakest value, above 0.
+                          description: The parameter's weakest value, above 0.
                           type: number
                           minimum: 0
                           exclusiveMinimum: true
                         to:
-                          description: Its strongest value, above 0; less than `from` if less is stronger.
+                          description: The parameter's strongest value, above 0. It is less than `from` if smaller values
+                            make the fault stronger.
                           type: number
                           minimum: 0
                           exclusiveMinimum: true
@@ -559,21 +566,23 @@ spec:
                       - to
                       properties:
                         parameter:
-                          description: Name of the parameter that changes, such as latencyMs.
+                          description: Name of the fault parameter to vary, such as latencyMs.
                           type: string
                           minLength: 1
                         from:
-                          description: Its weakest value, above 0.
+                          description: The parameter's weakest value, above 0.
                           type: number
                           minimum: 0
                           exclusiveMinimum: true
                         to:
-                          description: Its strongest value, above 0; less than `from` if less is stronger.
+                          description: The parameter's strongest value, above 0. It is less than `from` if smaller values
+                            make the fault stronger.
                           type: number
                           minimum: 0
                           exclusiveMinimum: true
                         steps:
-                          description: How many values, each stronger than the last by the same factor, 2 to 24; default 5.
+                          description: Number of values, 2 to 24; default 5. Each is stronger than the previous one by the
+                            same factor.
                           type: integer
                           default: 5
                           minimum: 2
@@ -582,36 +591,36 @@ spec:
                       - rule: self.from != self.to
                         message: from and to that differ
                     when:
-                      description: An expression that is true or false; the step takes place only if it is true.
+                      description: A boolean expression. The step runs only if the expression is true.
                       type: string
                       maxLength: 1024
                     waitSeconds:
-                      description: How long the step waits for `when` to become true, in seconds, such as for a new leader
-                        or a rollout that has begun; default 0.
+                      description: Maximum time to wait for `when` to become true, in seconds; default 0. Use this to wait
+                        for an event, such as the election of a new leader or the start of a rollout.
                       type: number
                       default: 0.0
                       minimum: 0
                       maximum: 86400.0
                     else:
-                      description: The step that takes place instead if `when` is false.
+                      description: The step that runs instead if `when` is false.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
                   - rule: has(self.scenario) != has(self.faults)
                     message: one of scenario, faults and orchestration
                   - rule: '!has(self.orchestration)'
-                    message: 'no orchestration here: `raftchaos run FILE` knows the others of its files'
+                    message: a step's orchestration field works only with `raftchaos run FILE`
                   - rule: '!has(self.search) || !has(self.ramp)'
                     message: search or ramp, not both
                   - rule: '!has(self.backoffSeconds) || (has(self.retries) && self.retries > 0)'
-                    message: retries with backoffSeconds
+                    message: backoffSeconds only together with retries
                   - rule: '!has(self.__else__) || has(self.when)'
-                    message: when with else
+                    message: else only together with `when`
                   - rule: '!has(self.targetPods) || !has(self.targetServices)'
                     message: targetPods or targetServices, not both
               explore:
-                description: 'Instead of steps: a search for the smallest sets of faults that break the service, {entry, proxies,
-                  …}.'
+                description: 'Alternative to steps: a search for the smallest sets of faults that break the service, {entry,
+                  proxies, …}.'
                 type: object
                 required:
                 - entry
@@ -622,7 +631,7 @@ spec:
                       they were served.
                     type: string
                   proxies:
-                    description: The proxies in front of what the service depends on; these get the faults.
+                    description: The proxies in front of the service's dependencies, where faults are injected.
                     type: array
                     minItems: 1
                     maxItems: 64
@@ -630,7 +639,7 @@ spec:
                     items:
                       type: string
                   faults:
-                    description: What is tried at each proxy, each {name, type, parameters}; if omitted, `down` (http_error
+                    description: The faults to try at each proxy, as {name, type, parameters}; if omitted, `down` (http_error
                       with status 503) and `slow` (latency of 3000 ms).
                     type: array
                     minItems: 1
@@ -652,38 +661,38 @@ spec:
                           maxProperties: 64
                           x-kubernetes-preserve-unknown-fields: true
                         name:
-                          description: What findings call it, such as `down`; unique in the search.
+                          description: Name of the fault in findings, such as `down`; unique within the search.
                           type: string
                           pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                           minLength: 1
                           maxLength: 63
                         proxies:
-                          description: The proxies of the search at which it is tried; if omitted, all of them.
+                          description: The proxies at which this fault is tried; if omitted, all of `explore.proxies`.
                           type: array
                           maxItems: 64
                           x-kubernetes-list-type: set
                           items:
                             type: string
                   atOnce:
-                    description: How many faults a weak spot may need, 1 to 3; default 2.
+                    description: Maximum number of faults in a weak spot, 1 to 3; default 2.
                     type: integer
                     default: 2
                     minimum: 1
                     maximum: 3
                   identity:
-                    description: 'The header that services copy into their own requests; default baggage. `none`: they pass
-                      nothing on, and all requests get one set of faults after another.'
+                    description: 'The header that services copy into their own requests; default baggage. Use `none` if they
+                      propagate no header: all requests then get one set of faults after another.'
                     type: string
                     default: baggage
                   durationSeconds:
                     description: 'With `identity: none`: how long each set is active, unless the steady state breaks earlier;
-                      in seconds, 1 to 3600; if omitted, 20. A quarter of that passes before each.'
+                      in seconds, 1 to 3600; if omitted, 20. Each set is preceded by a pause of a quarter of this time.'
                     type: number
                     minimum: 1
                     maximum: 3600
                   everybody:
-                    description: Those of `proxies` whose requests carry no such header, such as Redis or SQL. Their faults
-                      affect all requests, one set at a time, and reset_peer replaces http_error there.
+                    description: The members of `proxies` whose requests cannot carry the `identity` header, such as Redis
+                      or SQL. Their faults affect all requests, one set at a time, and reset_peer replaces http_error there.
                     type: array
                     maxItems: 64
                     x-kubernetes-list-type: set
@@ -702,8 +711,8 @@ spec:
                         type: string
                         maxLength: 256
                   errorTexts:
-                    description: A response of the entry has failed if its beginning, or the address of a redirect, has one
-                      of these texts.
+                    description: A response at the entry proxy counts as failed if its beginning or its redirect URL contains
+                      one of these strings.
                     type: array
                     maxItems: 16
                     items:
@@ -711,12 +720,12 @@ spec:
                       minLength: 1
                       maxLength: 256
                   lookOnly:
-                    description: Whether it only checks, without injecting faults, which proxies the header reaches and which
-                      of them one request uses together; default false. Probes, assertions and hooks are left out then.
+                    description: 'Dry run: inject no faults, and only report which proxies the header reaches and which of
+                      them a single request uses together; default false. A dry run skips probes, assertions and hooks.'
                     type: boolean
                     default: false
               hooks:
-                description: What is done before the first fault and at the end.
+                description: Actions that run before the first fault or at the end of the task.
                 type: array
                 maxItems: 10
                 items:
@@ -729,14 +738,14 @@ spec:
                   - type
                   properties:
                     name:
-                      description: Name of the hook, unique in the orchestration.
+                      description: Name of the hook, unique within the experiment.
                       type: string
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
                       maxLength: 63
                     at:
-                      description: 'When: start (before the first fault, which waits for it), end (after the last one is reverted
-                        and the service was watched), or both.'
+                      description: 'When the hook runs: start (before the first fault, which waits for the hook), end (after
+                        the last fault is reverted and the service''s recovery has been observed), or both.'
                       type: array
                       minItems: 1
                       x-kubernetes-list-type: set
@@ -746,28 +755,29 @@ spec:
                         - start
                         - end
                     type:
-                      description: What is done, see [probes.md](probes.md).
+                      description: 'Type of the action: http or command. See [probes.md](probes.md).'
                       type: string
                       enum:
                       - http
                       - command
                     parameters:
-                      description: As those of a probe of this type.
+                      description: The same parameters as for a probe of this type.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     expect:
-                      description: What counts as success, as in a probe.
+                      description: The result that counts as success, as for a probe of this type.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     timeoutSeconds:
-                      description: How long one attempt may take, in seconds, above 0, at most 60; default 10.
+                      description: Time limit for one attempt, in seconds, above 0, at most 60; default 10.
                       type: number
                       default: 10.0
                       maximum: 60
                       minimum: 0
                       exclusiveMinimum: true
               assertions:
-                description: What else must be true for the task to pass, decided at its end on all that was recorded.
+                description: Additional conditions for the task to pass. They are evaluated at the end, over all recorded
+                  data.
                 type: array
                 maxItems: 32
                 items:
@@ -775,50 +785,51 @@ spec:
                   type: object
                   properties:
                     probe:
-                      description: Name of the probe of the steady state that it is about.
+                      description: Name of the steady-state probe that the assertion applies to.
                       type: string
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
                       maxLength: 63
                     proxy:
-                      description: Name of the proxy that it is about, on all nodes together.
+                      description: Name of the proxy that the assertion applies to, combined across all nodes.
                       type: string
                     holdsForShare:
-                      description: 'For a probe: at least this share of its results is as expected (for traffic: of the requests),
-                        above 0, at most 1, such as 0.99. A missing result counts as unexpected.'
+                      description: 'For a probe: minimum share of its results that must be good, above 0, at most 1, such
+                        as 0.99. For a traffic probe, this is a share of the requests. A missing result counts as bad.'
                       type: number
                       maximum: 1
                       minimum: 0
                       exclusiveMinimum: true
                     detectsWithinSeconds:
-                      description: 'For a probe: its first unexpected result comes within this many seconds of the first fault.
-                        With an `alert`: your monitoring notices.'
+                      description: 'For a probe: maximum time from the first fault to the probe''s first bad result, in seconds.
+                        With an `alert` probe, this checks that your monitoring notices the fault.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     recoversWithinSeconds:
-                      description: 'For a probe: it holds again within this many seconds after the last fault was reverted.'
+                      description: 'For a probe: maximum time from reverting the last fault until the probe passes again,
+                        in seconds.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     retryAmplificationBelow:
-                      description: 'For a proxy: while faults are active, the request rate grows by less than this factor,
+                      description: 'For a proxy: while faults are active, the request rate must grow by less than this factor,
                         1 to 1000.'
                       type: number
                       minimum: 1
                       maximum: 1000
                     breakerOpensWithinSeconds:
-                      description: 'For a proxy: requests to it stop within this many seconds of the first fault, while it
-                        is active.'
+                      description: 'For a proxy: maximum time from the first fault until clients stop sending requests, in
+                        seconds. They must stop while the fault is active.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
                     unexpectedAnomaliesAtMost:
-                      description: The peers find at most this many anomalies that the faults on their own node do not explain,
-                        0 to 1000. The task waits for their analysis, up to 80 s after the last fault.
+                      description: Maximum number of anomalies that are not explained by faults on the same node, 0 to 1000.
+                        The task waits up to 80 s after the last fault for the peers' analysis.
                       type: integer
                       minimum: 0
                       maximum: 1000
@@ -827,59 +838,61 @@ spec:
                 type: object
                 properties:
                   maxNodes:
-                    description: How many nodes may have faults at the same time.
+                    description: Maximum number of nodes that may have faults at the same time.
                     type: integer
                     minimum: 1
                     maximum: 500
                   maxPercent:
-                    description: Percentage of the active nodes that may have faults at the same time, 1 to 100, rounded down,
-                      at least one node.
+                    description: Maximum percentage of the active nodes that may have faults at the same time, 1 to 100. The
+                      result is rounded down, but is at least one node.
                     type: integer
                     minimum: 1
                     maximum: 100
                   maxPods:
-                    description: How many pods of Kubernetes may have faults at the same time.
+                    description: Maximum number of Kubernetes pods that may have faults at the same time.
                     type: integer
                     minimum: 1
                     maximum: 100
                   abortOnHealthBelow:
-                    description: 'Short for a probe of the steady state: the health of each target is at least this, above
-                      0 and at most 100, before the first fault and until the last one is reverted. Three readings of 5 s
-                      in a row that are lower or unknown are a breach.'
+                    description: Minimum health score of each target, above 0, at most 100. This is shorthand for a steady-state
+                      health probe that applies from before the first fault until the last fault is reverted. Three consecutive
+                      5 s samples that are lower or unknown are a breach.
                     type: number
                     maximum: 100
                     minimum: 0
                     exclusiveMinimum: true
                   customersPercent:
-                    description: 'For a search (`explore`): the percentage of the requests at its entry that may take part,
-                      above 0, at most 100; if omitted, 5, with a `load` 100.'
+                    description: 'For a search (`explore`): maximum percentage of the requests at the entry proxy that may
+                      take part, above 0, at most 100; if omitted, 5, or 100 if the experiment has a `load`.'
                     type: number
                     maximum: 100
                     minimum: 0
                     exclusiveMinimum: true
                   failedRequestsAtMost:
-                    description: 'For a search: it ends when its faults have made this many requests fail; if omitted, 2000.'
+                    description: 'For a search: the number of requests that its faults may cause to fail before the search
+                      ends; if omitted, 2000.'
                     type: integer
                     minimum: 1
                     maximum: 1000000000
                   deadlineSeconds:
-                    description: A task that takes longer is ended and its faults are reverted; in seconds, at most a week,
-                      default 3600. For a search that is a normal end, after a day at most.
+                    description: Time limit for the task, in seconds, at most a week; default 3600. A task that takes longer
+                      is stopped, and its faults are reverted. For a search, the limit is at most a day, and reaching it is
+                      a normal end.
                     type: number
                     default: 3600.0
                     maximum: 604800.0
                     minimum: 0
                     exclusiveMinimum: true
                   requireApproval:
-                    description: Whether it waits until someone other than its submitter has approved it (`raftchaos task
+                    description: Whether the task waits until someone other than its submitter approves it (`raftchaos task
                       approve`); default false.
                     type: boolean
                     default: false
                   disarm:
-                    description: 'Safety nets to switch off: selfHarm (refuses faults that would cut a peer off from its own
-                      cluster or from loopback, those that name neither a host nor a port, and those that fill the file system
-                      of /, of the peer''s data or of its logs); kubeletProbes (keeps the faults of proxies off the kubelet''s
-                      probes, so that pods stay in their service).'
+                    description: 'Safety nets to switch off. selfHarm: rejects faults that would cut a peer off from its own
+                      cluster or from loopback, network faults that name neither a host nor a port, and faults that fill the
+                      file system that holds /, the peer''s data or its logs; kubeletProbes: exempts the kubelet''s probes
+                      from proxy faults, so that pods stay in their service.'
                     type: array
                     x-kubernetes-list-type: set
                     items:
@@ -888,11 +901,12 @@ spec:
                       - selfHarm
                       - kubeletProbes
               schedule:
-                description: 'When the cluster runs it by itself: a cron line, or {cron, at, meanSecondsBetween, …}.'
+                description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
+                  …}.'
                 x-kubernetes-preserve-unknown-fields: true
               concurrencyPolicy:
-                description: 'If it is due while its last task is unfinished: Forbid (the default) leaves it out, Allow starts
-                  one more, Replace cancels the old one first.'
+                description: 'What happens if a scheduled experiment is due while its previous task is unfinished. Forbid
+                  (the default): no new task starts; Allow: another task starts; Replace: the previous task is canceled first.'
                 type: string
                 enum:
                 - Forbid
@@ -900,22 +914,22 @@ spec:
                 - Replace
                 default: Forbid
               maxIterations:
-                description: How often the steps are run through, 1 to 1000; default 1. The first iteration with a failure
-                  is the last one.
+                description: Number of times to run the steps, 1 to 1000; default 1. The task stops after the first iteration
+                  with a failure.
                 type: integer
                 default: 1
                 minimum: 1
                 maximum: 1000
               rollout:
-                description: Runs through the steps on a few targets first, then on more of them, as long as the steady state
-                  holds. Needs steadyState and the mode parallel.
+                description: 'Runs the steps on a few targets first, and then on more as long as the steady state holds. Requires
+                  steadyState and coordinationMode: parallel.'
                 type: object
                 required:
                 - stages
                 properties:
                   stages:
-                    description: 'How many targets each stage has, growing: numbers, or percentages such as 10%, rounded up.
-                      The targets of a stage are among those of the next one; a stage that adds none is left out.'
+                    description: 'Number of targets in each stage, in increasing order: counts, or percentages such as 10%
+                      (rounded up). Each stage includes the targets of the previous one. A stage that adds no targets is skipped.'
                     type: array
                     minItems: 1
                     maxItems: 20
@@ -923,33 +937,33 @@ spec:
                       description: A number of nodes, or a percentage of the targets such as 10%.
                       x-kubernetes-preserve-unknown-fields: true
                   holdSeconds:
-                    description: How long the steady state must continue to hold after the last fault of a stage before the
-                      next one begins, in seconds; default 60.
+                    description: Time for which the steady state must hold after a stage's last fault before the next stage
+                      begins, in seconds; default 60.
                     type: number
                     default: 60.0
                     minimum: 0
                     maximum: 86400.0
                   groupBy:
-                    description: 'A label that all targets have, such as zone: those of one group join before those of the
-                      next.'
+                    description: A label that all targets have, such as zone. Targets are added group by group, according
+                      to the label's value.
                     type: string
               retarget:
-                description: 'What happens if a process or a pod ends while a fault affects it: never (the default): the fault
-                  ends with it; replacements: what takes its place gets the fault for the rest of the time, at most 5 times
-                  on each node. Not in the mode peerToPeer, where any node may take the rest.'
+                description: 'What happens if a process or pod exits while a fault affects it. never (the default): the fault
+                  ends too; replacements: the fault moves to the replacement for the remaining time, at most 5 times on each
+                  node. Not available in peerToPeer mode, where any node could claim the remaining time.'
                 type: string
                 enum:
                 - never
                 - replacements
                 default: never
               seed:
-                description: 'Seed of every random choice; default: a hash of the document''s name.'
+                description: 'Seed for all random choices; default: a hash of the document''s name.'
                 type: integer
                 minimum: 0
                 maximum: 9007199254740991
               stepsInParallel:
-                description: Whether the steps run side by side instead of one after another; default false. Those that do
-                  the same to one target still wait for each other.
+                description: Whether the steps run concurrently instead of one after another; default false. Steps that inject
+                  the same fault into the same target still wait for each other.
                 type: boolean
                 default: false
               enableReporting:
@@ -957,53 +971,54 @@ spec:
                 type: boolean
                 default: true
               targetPods:
-                description: 'Instead of nodes: which pods of Kubernetes. A step may name its own.'
+                description: The Kubernetes pods to target instead of nodes. A step can override this.
                 type: object
                 properties:
                   selector:
-                    description: Labels that a pod must have, all of them; if omitted, all pods of `namespace`.
+                    description: Labels that a pod must all have; if omitted, all pods in `namespace`.
                     type: object
                     maxProperties: 64
                     additionalProperties:
                       type: string
                   namespace:
-                    description: Their namespace; if omitted, that of the document, or `default`.
+                    description: Namespace of the pods; if omitted, the document's namespace, or `default`.
                     type: string
                     pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                     minLength: 1
                     maxLength: 63
                   nodeSelector:
-                    description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                      or kubernetes.io/hostname; if omitted, on any node.
+                    description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone or
+                      kubernetes.io/hostname; if omitted, any node.
                     type: object
                     maxProperties: 64
                     additionalProperties:
                       type: string
                   count:
-                    description: How many of these pods; if omitted, one.
+                    description: Number of matching pods to target; if omitted, one.
                     type: integer
                     minimum: 1
                     maximum: 100
                   percent:
-                    description: Percentage of these pods, 1 to 100, rounded up, at least one pod.
+                    description: Percentage of the matching pods to target, 1 to 100, rounded up to at least one pod.
                     type: integer
                     minimum: 1
                     maximum: 100
                   container:
-                    description: The container in which process faults and resource loads are injected; if omitted, the first.
+                    description: The container into which process and resource faults are injected; if omitted, the pod's
+                      first container.
                     type: string
                     pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                     minLength: 1
                     maxLength: 63
                   port:
-                    description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those that
-                      the service or the containers name.
+                    description: The TCP port that is affected by proxy faults such as latency or http_error; if omitted,
+                      all ports declared by the service or the containers.
                     type: integer
                     minimum: 1
                     maximum: 65535
                   names:
-                    description: 'Instead of `selector`: names of pods, such as database-0 of a StatefulSet; all of them,
-                      unless `count` or `percent` says fewer.'
+                    description: 'Alternative to `selector`: names of pods, such as database-0 of a StatefulSet. All named
+                      pods are targeted, unless `count` or `percent` selects fewer.'
                     type: array
                     minItems: 1
                     maxItems: 100
@@ -1021,7 +1036,7 @@ spec:
                 - rule: '!has(self.names) || !has(self.selector) || size(self.selector) == 0'
                   message: names or selector, not both
               targetServices:
-                description: 'Instead of nodes: Kubernetes services whose pods are the targets. A step may name its own.'
+                description: Kubernetes services whose pods are targeted instead of nodes. A step can override this.
                 type: array
                 maxItems: 16
                 items:
@@ -1037,38 +1052,38 @@ spec:
                       additionalProperties:
                         type: string
                     namespace:
-                      description: Their namespace; if omitted, that of the document, or `default`.
+                      description: Namespace of the pods; if omitted, the document's namespace, or `default`.
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
                       maxLength: 63
                     nodeSelector:
-                      description: Labels that their node in Kubernetes must have, all of them, such as topology.kubernetes.io/zone
-                        or kubernetes.io/hostname; if omitted, on any node.
+                      description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                        or kubernetes.io/hostname; if omitted, any node.
                       type: object
                       maxProperties: 64
                       additionalProperties:
                         type: string
                     count:
-                      description: How many of these pods; if omitted, one.
+                      description: Number of matching pods to target; if omitted, one.
                       type: integer
                       minimum: 1
                       maximum: 100
                     percent:
-                      description: Percentage of these pods, 1 to 100, rounded up, at least one pod.
+                      description: Percentage of the matching pods to target, 1 to 100, rounded up to at least one pod.
                       type: integer
                       minimum: 1
                       maximum: 100
                     container:
-                      description: The container in which process faults and resource loads are injected; if omitted, the
-                        first.
+                      description: The container into which process and resource faults are injected; if omitted, the pod's
+                        first container.
                       type: string
                       pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
                       minLength: 1
                       maxLength: 63
                     port:
-                      description: The TCP port that proxy faults affect, such as latency or http_error; if omitted, those
-                        that the service or the containers name.
+                      description: The TCP port that is affected by proxy faults such as latency or http_error; if omitted,
+                        all ports declared by the service or the containers.
                       type: integer
                       minimum: 1
                       maximum: 65535
@@ -1091,8 +1106,9 @@ spec:
             type: object
             properties:
               phase:
-                description: The status of its task; or Waiting for the cluster, Submitting, NotStarted (a copy of one that
-                  ran, or too old), Refused by the cluster, Lost (the cluster does not know its task any more), Scheduled.
+                description: 'The status of the experiment''s task, or one of: Waiting (the cluster is unavailable), Submitting,
+                  NotStarted (the resource is too old, or is a copy of one that ran), Refused (by the cluster), Lost (the
+                  cluster no longer knows the task), Scheduled.'
                 type: string
                 enum:
                 - Waiting
@@ -1114,10 +1130,10 @@ spec:
                 - Halted
                 - RevertFailed
               message:
-                description: Why, in a sentence.
+                description: A one-sentence explanation of the phase.
                 type: string
               verdict:
-                description: What it proved about the service; of a schedule, what its last task did.
+                description: What the experiment showed about the service. For a schedule, the verdict of its last task.
                 type: string
                 enum:
                 - passed
@@ -1125,28 +1141,28 @@ spec:
                 - inconclusive
                 - observed
               taskId:
-                description: 'Its task in the cluster: `raftchaos task show TASK`; of a schedule, the last that has ended.'
+                description: The task's ID, for `raftchaos task show TASK`. For a schedule, the last task that has ended.
                 type: string
               observedGeneration:
                 description: The generation of the spec that was started.
                 type: integer
               currentStep:
-                description: The step that runs, from 1.
+                description: The number of the current step, starting at 1.
                 type: integer
               totalSteps:
-                description: How many steps there are.
+                description: The total number of steps.
                 type: integer
               progress:
-                description: How much of it is over, in percent.
+                description: The experiment's progress, in percent.
                 type: integer
                 minimum: 0
                 maximum: 100
               startTime:
-                description: When it began.
+                description: When the experiment started.
                 type: string
                 format: date-time
               endTime:
-                description: When it ended.
+                description: When the experiment ended.
                 type: string
                 format: date-time
               failedSteps:
@@ -1155,12 +1171,12 @@ spec:
                 items:
                   type: string
               affectedPods:
-                description: Its pods, as NAMESPACE/NAME.
+                description: The targeted pods, as NAMESPACE/NAME.
                 type: array
                 items:
                   type: string
               conditions:
-                description: For `kubectl wait`.
+                description: The conditions, for use with `kubectl wait`.
                 type: array
                 items:
                   description: One aspect of the state of the experiment, as a Kubernetes condition.
@@ -1172,9 +1188,9 @@ spec:
                   - lastTransitionTime
                   properties:
                     type:
-                      description: 'Valid: the cluster has accepted it. Progressing: it has not ended. Reverted: none of its
-                        faults is active any more. Complete: nothing more comes of it, whatever its verdict, also if it was
-                        refused.'
+                      description: 'Valid: the cluster has accepted the experiment. Progressing: the experiment has not ended.
+                        Reverted: none of its faults is still active. Complete: the experiment has ended with any verdict,
+                        or will never start.'
                       type: string
                       enum:
                       - Valid
@@ -1182,16 +1198,16 @@ spec:
                       - Reverted
                       - Complete
                     status:
-                      description: Whether it is so.
+                      description: Whether the condition holds.
                       type: string
                       enum:
                       - 'True'
                       - 'False'
                     reason:
-                      description: The phase that made it so.
+                      description: The phase that caused the last transition.
                       type: string
                     lastTransitionTime:
-                      description: Since when it is so.
+                      description: When the condition last changed.
                       type: string
                       format: date-time
         x-kubernetes-validations:
@@ -1199,7 +1215,7 @@ spec:
           message: a name of at most 63 lower-case letters, digits and inner hyphens
         - rule: '!has(oldSelf.status) || !has(oldSelf.status.taskId) || self.spec == oldSelf.spec || (has(oldSelf.status.phase)
             && oldSelf.status.phase == ''Scheduled'')'
-          message: it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and runs FILE anew
+          message: it was started, so it cannot be changed; `kubectl replace --force -f FILE` ends it and starts FILE again
     subresources:
       status: {}
     additionalPrinterColumns:
@@ -1257,8 +1273,8 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: A named group of faults with default parameters, which the steps of experiments can refer to. The same
-          document as in the files of `raftchaos run`.
+        description: A named group of faults with default parameters, which the steps of experiments can refer to. This is
+          the same document that `raftchaos run` reads from a file.
         required:
         - spec
         properties:
@@ -1275,7 +1291,7 @@ spec:
             - faults
             properties:
               description:
-                description: What the scenario simulates, for people.
+                description: Free text that describes what the scenario simulates.
                 type: string
                 default: ''
                 maxLength: 4096

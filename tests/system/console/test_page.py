@@ -232,7 +232,7 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(
         }
         1""")
     await browser.click("Run it on 3 nodes")
-    await browser.sees("It may have been done or not")
+    await browser.sees("The action may or may not have succeeded")
     await browser.click("Close")
     await browser.click("Run it on 3 nodes")
     await browser.until("location.hash.startsWith('#/tasks/test-')")
