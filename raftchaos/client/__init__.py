@@ -128,7 +128,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         return await self._get(f"/nodes/{path_segment(name)}", NodeView, fresh=True)
 
     async def drain(self, name: str) -> NodeView:
-        """Drain a node, so that it receives no new runs and its current ones end. Return the node."""
+        """Drain a node, so that it receives no new runs while its current ones finish. Return the node."""
         return await self._post(f"/nodes/{path_segment(name)}/drain", NodeView)
 
     async def undrain(self, name: str) -> NodeView:

@@ -25,7 +25,7 @@ async def test_a_person_reads_verdict_and_charts(tmp_path: Path, require: Callab
             await browser.width(pixels)
             verdict = await browser.value(VERDICT)
             assert "Failed" in verdict
-            assert "12 % of requests failed" in verdict
+            assert "144 of 1 200 requests" in verdict
             assert await browser.value("document.documentElement.scrollWidth") <= pixels, "nothing sticks out"
             assert all(width > pixels / 2 for width in await browser.value(CHARTS))
         assert await browser.value(CURVES) == [1, 1, 3]
