@@ -17,7 +17,7 @@ from tests.system.debian.machine import DebianMachine
 
 FIRST = (
     *("test_torture", "test_panels"),
-    *("/faults/network/", "/faults/process/", "/faults/proxy/"),
+    *("/faults/network/", "/faults/processes/", "/faults/proxy/"),
     *("test_power_cut", "test_clock", "test_the_first_ten_minutes"),
 )
 """What takes longest. Between its first and second part comes what leaves the processors to the torture."""
