@@ -19,6 +19,7 @@ from raftchaos.core.fsm import task_summary
 from raftchaos.core.fsm.commands import NoticesDelivered
 from raftchaos.core.fsm.notices import Notice, NoticeKind
 from raftchaos.core.fsm.results import CommandResult, clip, ok
+from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.state.events import Event, EventType
@@ -111,5 +112,8 @@ def _with_explanation(notice: Notice, explanation: Explanation) -> Notice:
     return replace(
         notice,
         plain_reason=clip(describe_explanation(explanation, plain=True), limits.MAX_NOTICE_REASON_BYTES),
-        reason_codes=tuple(reason.code for reason in explanation.reasons[:_MAX_REASON_CODES]),
+        reason_codes=tuple(
+            reason.original_code if isinstance(reason, Abridged) else reason.code
+            for reason in explanation.reasons[:_MAX_REASON_CODES]
+        ),
     )

@@ -26,6 +26,7 @@ from raftchaos.model.reasons.assertions import (
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import Defect
 from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.records.record import MAX_INT64
 
 _MIN_READ_TIMEOUT_SECONDS: Final = 60.0
 """The time that is always allowed for reading the writes back from the store."""
@@ -109,9 +110,9 @@ class WriteAuditEvaluator:
         statuses = [report.status for report in compared]
         result = WritesVerified(
             self._load,
-            confirmed=sum(status.confirmed for status in statuses),
-            failed=sum(status.failed for status in statuses),
-            failed_but_stored=sum(status.findings.unconfirmed.count for status in statuses if status.findings),
+            confirmed=_clamp(sum(status.confirmed for status in statuses)),
+            failed=_clamp(sum(status.failed for status in statuses)),
+            failed_but_stored=_clamp(sum(status.findings.unconfirmed.count for status in statuses if status.findings)),
             complete=inconclusive_reason is None,
             lost=defects["lost"],
             doubled=defects["doubled"],
@@ -145,4 +146,9 @@ def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_sta
     ]
     _, first_writes = affected[0]
     count = sum(writes.count for _, writes in affected)
-    return DefectiveWrites(count, first_writes.numbers, min(sent_ms), max(sent_ms))
+    return DefectiveWrites(_clamp(count), first_writes.numbers, _clamp(min(sent_ms)), _clamp(max(sent_ms)))
+
+
+def _clamp(number: int) -> int:
+    """Limit a sum to what the log can encode. Its terms come from a sandboxed process, which is not trusted."""
+    return max(-MAX_INT64, min(number, MAX_INT64))

@@ -22,7 +22,7 @@ from raftchaos.faults.process import pods, procfs, selector, systemd
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import iter_processes, with_descendants
 from raftchaos.model.faults.base import Parameters
-from raftchaos.model.faults.network_base import NamespaceParameters, NetworkParameters, port_range
+from raftchaos.model.faults.network_base import port_range
 from raftchaos.model.faults.process_selector import ProcessSelection
 
 RadiusFinder = Callable[[str, Parameters, NodeContext], "TargetBlastRadius"]
@@ -111,8 +111,7 @@ def _path_radius(name: str, parameters: Parameters, node: NodeContext) -> Target
 
 
 def _network_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    interface = parameters.interface if isinstance(parameters, NamespaceParameters) else None
-    return _traffic_radius(name, parameters, node, interface)
+    return _traffic_radius(name, parameters, node, getattr(parameters, "interface", None))
 
 
 def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interface: str | None) -> TargetBlastRadius:
@@ -133,8 +132,9 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
             f"the interface {interface} leads into a pod or a container",
             hint="choose the pod itself, with targetPods, or select its network with `namespace`",
         )
-    remote_hosts = parameters.remote_hosts if isinstance(parameters, NamespaceParameters) else None
-    local_ports = parameters.local_ports if isinstance(parameters, NetworkParameters) else None
+    # A plug-in may declare these parameters without deriving from the classes of the built-in faults.
+    remote_hosts = getattr(parameters, "hosts", None) or getattr(parameters, "servers", None)
+    local_ports = getattr(parameters, "local_ports", None)
     networks, host_names = host_resolver.split_hosts(remote_hosts or ())
     networks += host_resolver.resolve_names_blocking(host_names)
     port_ranges = [port_range(port) for port in local_ports or ()]

@@ -116,8 +116,10 @@ async def _authenticate_with_scram(connection: StoreConnection, password: str) -
     """
     try:
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, password)
-    except ScramException as error:
-        raise StoreResponseError("the password contains a character that SCRAM does not allow") from error
+    except ScramException:
+        # PostgreSQL accepts passwords that SASLprep rejects and, like libpq, then uses their bytes unchanged.
+        client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, "replaced below")
+        client.password = password.encode()
     client_first = client.get_client_first().encode()
     _send_message(connection, b"p", _SCRAM_MECHANISM.encode() + b"\0" + len(client_first).to_bytes(4) + client_first)
 

@@ -98,7 +98,7 @@ def test_bad_questions_are_refused_with_what_to_do(cluster: Cluster) -> None:
         "forecasts/total_events?horizon=0": (400, "horizon"),
         "decompositions/total_events": (400, "at least 10 are needed"),
         "decompositions/total_events?periodSeconds=60,nan": (400, "positive numbers"),
-        "forecasts/total_events": (400, "expected 30 or more"),
+        "forecasts/total_events": (400, "a forecast needs at least 30"),
         "impact/nothing": (404, "no task 'nothing'"),
     }
     for what, (status, words) in refusals.items():

@@ -44,7 +44,7 @@ def test_a_question_about_another_node_is_answered_from_its_own_recording(cluste
     refusals = {
         "health?node=nowhere": (404, "nowhere"),
         "trends/nonsense?node=node-2": (404, "expected one of total_events"),
-        "forecasts/requests?node=node-2": (400, "expected 30 or more"),
+        "forecasts/requests?node=node-2": (400, "a forecast needs at least 30"),
     }
     for what, (status, words) in refusals.items():
         with pytest.raises(ApiError) as refused:

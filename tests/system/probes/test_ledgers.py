@@ -66,6 +66,14 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
     assert failure.cause.error.startswith("28P01 password authentication failed")
 
 
+async def test_a_password_that_saslprep_rejects_logs_in_as_with_libpq() -> None:
+    with real_servers.postgres(logins="host all app 127.0.0.1/32 scram-sha-256\n") as port:
+        wait_until(lambda: _sql(port, "select 1"), 60, "PostgreSQL accepts connections")
+        _sql(port, "set password_encryption = 'scram-sha-256'; create user app superuser password E'two\\twords'")
+        url = f"postgresql://app:two%09words@127.0.0.1:{port}/postgres"
+        assert anomaly_ranges(await write_and_verify(load_of(url))) == [(), (), (), ()]
+
+
 @pytest.mark.parametrize("login", ["", "requirepass secret"])
 async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
     port = free_port()

@@ -16,6 +16,7 @@ from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.model.state.probe_failures import StoreRequestFailed
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
+from raftchaos.records.record import MAX_INT64
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
 
 WHOLE = WriteAuditFindings(WriteSummary(), WriteSummary(), WriteSummary(), WriteSummary())
@@ -108,6 +109,22 @@ def test_the_verdict_names_lost_writes(leader_lost: bool) -> None:
         "failed",
         WritesVerified("orders", 100, failed=3, failed_but_stored=1, complete=True, lost=lost),
     )
+
+
+def test_counts_whose_sum_exceeds_64_bits_can_still_be_written_to_the_log() -> None:
+    audit = Kept()
+    lost = WriteSummary(MAX_INT64, ((7, 9),), 2300, 3200)
+    log_names = ("first", "second", "third")
+    for log_name in log_names:
+        audit.tell("n1", book=log_name)
+    audit.recover()
+    for log_name in log_names:
+        audit.tell("n1", WriteAuditFindings(lost, WriteSummary(), WriteSummary(), WriteSummary()), book=log_name)
+    verdict, reason = audit.end()
+    assert verdict == "failed"
+    assert isinstance(reason, WritesVerified)
+    assert reason.lost is not None
+    assert reason.lost.count == MAX_INT64
 
 
 @pytest.mark.parametrize(("findings", "allow"), [(WHOLE, None), (LOST, ["lost"])])

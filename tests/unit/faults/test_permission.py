@@ -204,6 +204,16 @@ def test_the_network_of_the_node_leads_to_pods() -> None:
     assert (there.all_pods, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
 
 
+def test_the_hosts_of_a_plug_in_may_be_pods() -> None:
+    class PluginParameters(Parameters):
+        """Parameters that do not derive from those of a built-in fault."""
+
+        hosts: tuple[str, ...] = ("10.1.0.7/32",)
+
+    addresses = found("network:node", parameters=PluginParameters()).addresses
+    assert [str(address) for address in addresses] == ["10.1.0.7/32"]
+
+
 def test_the_name_servers_of_a_dns_fault_may_be_pods() -> None:
     parameters = DnsFailureParameters(servers=["dns.test"]).with_remote_hosts(["10.1.0.53/32"])
     addresses = found("network:node", parameters=parameters).addresses
