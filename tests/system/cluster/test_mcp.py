@@ -81,7 +81,7 @@ async def test_reading(raftchaos: Chaos) -> None:
         (step,) = preview["steps"]
         assert (step["nodes"], step["faults"][0]["parameters"]["percent"]) == (["tests"], 7)
         misspelt = await refused(client, "preview", experiment=EXPERIMENT, variables={"percnt": 7})
-        assert "percnt, expected percent, seconds" in misspelt
+        assert "percnt; expected percent, seconds" in misspelt
         assert "run" in await refused(client, "run", experiment=EXPERIMENT)
 
 
