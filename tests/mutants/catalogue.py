@@ -605,7 +605,7 @@ MUTANTS = (
     Mutant(
         "errors do not reveal environment variables",
         "model.loader:load_files",
-        "masked",
+        "problems_with_placeholders",
         "unit/model/test_variables.py",
     ),
     Mutant(

@@ -55,7 +55,7 @@ def run(status: RunStatus, **fields: Any) -> Run:
 
 
 def local(phase: LocalRunPhase, **fields: Any) -> LocalRun:
-    return LocalRun(RUN, ("proxy:web",), frozenset({"latency"}), 30.0, fields.pop("lease", 1), phase, **fields)
+    return LocalRun(RUN, ("proxy:web",), frozenset({"latency"}), 30.0, fields.pop("lease_epoch", 1), phase, **fields)
 
 
 def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
@@ -67,11 +67,11 @@ def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
         "state": state,
         "now": 100.0,
         "lease_epoch": 1,
-        "lease_left": 2.5,
+        "lease_seconds_left": 2.5,
         "replayed": True,
         "clean": True,
         "ready": True,
-        "local": {} if here is None else {here.id: here},
+        "local_runs": {} if here is None else {here.id: here},
         **fields,
     }
     return View(**values)
@@ -87,16 +87,16 @@ GRANTED = run(RunStatus.GRANTED)
 ACTIVE = run(RunStatus.ACTIVE)
 CANCELLED = run(RunStatus.REVERTING, reason="cancelled")
 LOST = run(RunStatus.INTERRUPTED, reason="nodeFailed")
-ON = local(LocalRunPhase.ON, started=90.0)
-ONCE = local(LocalRunPhase.ON, started=90.0, once=True)
+ON = local(LocalRunPhase.ON, started_at=90.0)
+ONCE = local(LocalRunPhase.ON, started_at=90.0, irreversible=True)
 OFF = local(LocalRunPhase.OFF, status=RunStatus.SUCCEEDED, effects=EFFECT)
 INTERRUPTED = RunStatus.INTERRUPTED
 DONE = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
 
 TABLE: list[tuple[str, View, list[object]]] = [
     ("a planned run is asked for", view(PLANNED), [RequestRun(RUN)]),
-    ("not without a lease", view(PLANNED, lease_left=0.0), []),
-    ("not with a lease that is about to end", view(PLANNED, lease_left=0.4), []),
+    ("not without a lease", view(PLANNED, lease_seconds_left=0.0), []),
+    ("not with a lease that is about to end", view(PLANNED, lease_seconds_left=0.4), []),
     ("not while halted", halted(view(PLANNED)), []),
     ("not while this node obeys a halt of its own", view(PLANNED, halted=True), []),
     ("not while stopping", view(PLANNED, stopping=True), []),
@@ -105,37 +105,57 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("not while the log is replayed", view(PLANNED, replayed=False), []),
     ("not that of another node", view(run(RunStatus.PLANNED, node="b", id=RUN._replace(node="b"))), []),
     ("a granted run is injected", view(GRANTED), [Start(RUN)]),
-    ("in the lease under which the grant was seen", view(GRANTED, grants={RUN: 1}), [Start(RUN)]),
+    ("in the lease under which the grant was seen", view(GRANTED, grant_epochs={RUN: 1}), [Start(RUN)]),
     (
         "not in a later one: the grant is over",
-        view(GRANTED, grants={RUN: 1}, lease_epoch=2),
+        view(GRANTED, grant_epochs={RUN: 1}, lease_epoch=2),
         [ReportFinished(RUN, INTERRUPTED, "leaseEnded")],
     ),
     (
         "nor without one",
-        view(GRANTED, grants={RUN: 1}, lease_left=0.0),
+        view(GRANTED, grant_epochs={RUN: 1}, lease_seconds_left=0.0),
         [ReportFinished(RUN, INTERRUPTED, "leaseEnded")],
     ),
-    ("over stays over", view(GRANTED, grants={RUN: EXPIRED_EPOCH}), [ReportFinished(RUN, INTERRUPTED, "leaseEnded")]),
-    ("a grant of an earlier start is never injected", view(run(RunStatus.GRANTED, incarnation=6)),
-     [ReportFinished(RUN, INTERRUPTED, "peerRestarted")]),
+    (
+        "over stays over",
+        view(GRANTED, grant_epochs={RUN: EXPIRED_EPOCH}),
+        [ReportFinished(RUN, INTERRUPTED, "leaseEnded")],
+    ),
+    (
+        "a grant of an earlier start is never injected",
+        view(run(RunStatus.GRANTED, incarnation=6)),
+        [ReportFinished(RUN, INTERRUPTED, "peerRestarted")],
+    ),
     ("it is told once the reaper has reverted it", view(run(RunStatus.ACTIVE, incarnation=6), clean=False), []),
-    ("with what it did", view(run(RunStatus.ACTIVE, incarnation=6), reverted={str(RUN): EFFECT}),
-     [ReportFinished(RUN, INTERRUPTED, "peerRestarted", EFFECT)]),
-    ("a one-shot run that an earlier start has done is told as done",
-     view(run(RunStatus.GRANTED, incarnation=6), reverted={str(RUN): EFFECT}, happened={str(RUN): True}),
-     [ReportFinished(RUN, RunStatus.DONE, "", EFFECT)]),
-    ("one that it may have done has failed, so that it is not attempted again",
-     view(CANCELLED, reverted={str(RUN): ()}, happened={str(RUN): False}),
-     [ReportFinished(RUN, RunStatus.FAILED, MAY_HAVE_HAPPENED)]),
-    ("what cannot be switched on again has failed", view(ACTIVE, here=ON, troubles={str(RUN): "no"}),
-     [Revert(RUN, RunStatus.FAILED, "no")]),
+    (
+        "with what it did",
+        view(run(RunStatus.ACTIVE, incarnation=6), reverted={str(RUN): EFFECT}),
+        [ReportFinished(RUN, INTERRUPTED, "peerRestarted", EFFECT)],
+    ),
+    (
+        "a one-shot run that an earlier start has done is told as done",
+        view(run(RunStatus.GRANTED, incarnation=6), reverted={str(RUN): EFFECT}, one_shot_injected={str(RUN): True}),
+        [ReportFinished(RUN, RunStatus.DONE, "", EFFECT)],
+    ),
+    (
+        "one that it may have done has failed, so that it is not attempted again",
+        view(CANCELLED, reverted={str(RUN): ()}, one_shot_injected={str(RUN): False}),
+        [ReportFinished(RUN, RunStatus.FAILED, MAY_HAVE_HAPPENED)],
+    ),
+    (
+        "what cannot be switched on again has failed",
+        view(ACTIVE, here=ON, ended_early={str(RUN): "no"}),
+        [Revert(RUN, RunStatus.FAILED, "no")],
+    ),
     ("a grant waits for the executor", view(GRANTED, ready=False), []),
-    ("and for a lease with some time left", view(GRANTED, lease_left=0.4), []),
+    ("and for a lease with some time left", view(GRANTED, lease_seconds_left=0.4), []),
     ("while halted it is over", halted(view(GRANTED)), [ReportFinished(RUN, INTERRUPTED, "halted")]),
     ("cancelled before it began", view(CANCELLED), [ReportFinished(RUN, INTERRUPTED, "cancelled")]),
-    ("what the journal knows is not injected again", view(GRANTED, reverted={str(RUN): EFFECT}),
-     [ReportFinished(RUN, INTERRUPTED, "leaseEnded", EFFECT)]),
+    (
+        "what the journal knows is not injected again",
+        view(GRANTED, reverted={str(RUN): EFFECT}),
+        [ReportFinished(RUN, INTERRUPTED, "leaseEnded", EFFECT)],
+    ),
     ("nor what is open in it", view(GRANTED, unfinished=frozenset({str(RUN)})), []),
     ("nothing happens for a start that is not registered", view(GRANTED, registered=None), []),
     ("what is on is told", view(GRANTED, here=ON), [ReportActive(RUN)]),
@@ -143,36 +163,48 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("its time is over", view(ACTIVE, here=ON, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
     ("also when its start was never told", view(GRANTED, here=ON, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
     ("cancelled", view(CANCELLED, here=ON), [Revert(RUN, INTERRUPTED, "cancelled")]),
-    ("the lease has ended", view(ACTIVE, here=ON, lease_left=0.0), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
+    ("the lease has ended", view(ACTIVE, here=ON, lease_seconds_left=0.0), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
     ("and a new one has begun", view(ACTIVE, here=ON, lease_epoch=2), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
-    ("also while the log is replayed", view(ACTIVE, here=ON, lease_left=0.0, replayed=False),
-     [Revert(RUN, INTERRUPTED, "leaseEnded")]),
+    (
+        "also while the log is replayed",
+        view(ACTIVE, here=ON, lease_seconds_left=0.0, replayed=False),
+        [Revert(RUN, INTERRUPTED, "leaseEnded")],
+    ),
     ("halted by the cluster", halted(view(ACTIVE, here=ON)), [Revert(RUN, INTERRUPTED, "halted")]),
     ("halted here", view(ACTIVE, here=ON, halted=True), [Revert(RUN, INTERRUPTED, "halted")]),
     ("stopping", view(ACTIVE, here=ON, stopping=True), [Revert(RUN, INTERRUPTED, "peerRestarted")]),
     ("the cluster gave it up", view(LOST, here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
     ("its task is gone", view(here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
-    ("the reaper has reverted it", view(ACTIVE, here=ON, reverted={str(RUN): EFFECT}),
-     [Revert(RUN, INTERRUPTED, "leaseEnded")]),
+    (
+        "the reaper has reverted it",
+        view(ACTIVE, here=ON, reverted={str(RUN): EFFECT}),
+        [Revert(RUN, INTERRUPTED, "leaseEnded")],
+    ),
     ("an injection under way is let be", view(CANCELLED, here=local(LocalRunPhase.STARTING)), []),
     ("a revert under way is let be", view(CANCELLED, here=local(LocalRunPhase.REVERTING)), []),
-    ("one that does not work is told", view(ACTIVE, here=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
-     [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")]),
+    (
+        "one that does not work is told",
+        view(ACTIVE, here=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
+        [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")],
+    ),
     ("what is done once lasts until its targets are back", view(ACTIVE, here=ONCE), []),
     ("is told like others", view(GRANTED, here=ONCE), [ReportActive(RUN)]),
-    ("is over then", view(ACTIVE, here=ONCE, troubles={str(RUN): TARGET_RECOVERED}), [Revert(RUN, RunStatus.DONE)]),
+    ("is over then", view(ACTIVE, here=ONCE, ended_early={str(RUN): TARGET_RECOVERED}), [Revert(RUN, RunStatus.DONE)]),
     ("or after its time", view(ACTIVE, here=ONCE, now=120.0), [Revert(RUN, RunStatus.DONE)]),
-    ("needs no lease", view(ACTIVE, here=ONCE, lease_left=0.0, reverted={str(RUN): ()}), []),
+    ("needs no lease", view(ACTIVE, here=ONCE, lease_seconds_left=0.0, reverted={str(RUN): ()}), []),
     ("is done, whoever ends it", view(CANCELLED, here=ONCE), [Revert(RUN, RunStatus.DONE)]),
     ("also by a halt", view(ACTIVE, here=ONCE, halted=True), [Revert(RUN, RunStatus.DONE)]),
-    ("but its end is not seen by a peer that stops", view(ACTIVE, here=ONCE, stopping=True),
-     [Revert(RUN, INTERRUPTED, "peerRestarted")]),
+    (
+        "but its end is not seen by a peer that stops",
+        view(ACTIVE, here=ONCE, stopping=True),
+        [Revert(RUN, INTERRUPTED, "peerRestarted")],
+    ),
     ("the end is told", view(ACTIVE, here=OFF), [DONE]),
     ("for its effect also after the cluster ended it", view(LOST, here=OFF), [DONE]),
     ("once", view(LOST, here=dataclasses.replace(OFF, end_reported=True)), [Forget(RUN)]),
     ("and forgotten when it is known", view(replace(LOST, effects=EFFECT), here=OFF), [Forget(RUN)]),
     ("or its task is gone", view(here=OFF), [Forget(RUN)]),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("seen", "wanted"), [row[1:] for row in TABLE], ids=[row[0] for row in TABLE])
@@ -198,9 +230,9 @@ def test_nothing_is_injected_into_a_target_that_something_else_may_still_be_on()
 def test_grants_of_a_lease_that_ended_between_two_looks_stay_over() -> None:
     first = reconcile(view(GRANTED, ready=False))
     assert first.grant_epochs == {RUN: 1}
-    second = reconcile(view(GRANTED, ready=False, grants=first.grant_epochs, lease_epoch=3))
+    second = reconcile(view(GRANTED, ready=False, grant_epochs=first.grant_epochs, lease_epoch=3))
     assert second.grant_epochs == {RUN: EXPIRED_EPOCH}
-    third = reconcile(view(GRANTED, grants=second.grant_epochs, lease_epoch=3))
+    third = reconcile(view(GRANTED, grant_epochs=second.grant_epochs, lease_epoch=3))
     assert Start(RUN) not in third.actions
 
 
@@ -209,8 +241,8 @@ def test_an_offer_is_asked_for_after_a_delay_of_its_own() -> None:
     delay = offer_delay("a", OFFER)
     first = reconcile(view(offer))
     assert first.actions == ()
-    assert reconcile(view(offer, now=100.0 + delay - 0.001, offered=first.offered_at)).actions == ()
-    assert reconcile(view(offer, now=100.0 + delay, offered=first.offered_at)).actions == (RequestRun(OFFER),)
+    assert reconcile(view(offer, now=100.0 + delay - 0.001, offered_at=first.offered_at)).actions == ()
+    assert reconcile(view(offer, now=100.0 + delay, offered_at=first.offered_at)).actions == (RequestRun(OFFER),)
 
 
 def test_delays_differ_between_nodes_and_stay_within_their_bound() -> None:
@@ -228,7 +260,7 @@ def test_a_node_takes_one_place_of_an_offered_step(status: RunStatus, asks: bool
     mine = run(status, id=OFFER)
     types = frozenset({"latency"})
     here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ON, started_at=99.0) if mine.live else None
-    seen = view(offer, mine, here=here, offered={offer.id: 0.0})
+    seen = view(offer, mine, here=here, offered_at={offer.id: 0.0})
     assert (RequestRun(offer.id) in reconcile(seen).actions) is asks
 
 
@@ -248,8 +280,8 @@ def views(draw: st.DrawFn) -> View:
     )
     here = local(
         draw(st.sampled_from(LocalRunPhase)),
-        lease=draw(st.integers(1, 2)),
-        started=draw(st.sampled_from([60.0, 90.0])),
+        lease_epoch=draw(st.integers(1, 2)),
+        started_at=draw(st.sampled_from([60.0, 90.0])),
         stuck=draw(st.booleans()),
         status=RunStatus.SUCCEEDED,
     )
@@ -257,7 +289,7 @@ def views(draw: st.DrawFn) -> View:
         *([wanted] if draw(st.booleans()) else []),
         here=here if draw(st.booleans()) else None,
         lease_epoch=draw(st.integers(0, 2)),
-        lease_left=draw(st.sampled_from([0.0, 0.3, 2.0])),
+        lease_seconds_left=draw(st.sampled_from([0.0, 0.3, 2.0])),
         replayed=draw(st.booleans()),
         clean=draw(st.booleans()),
         ready=draw(st.booleans()),
@@ -265,7 +297,7 @@ def views(draw: st.DrawFn) -> View:
         stopping=draw(st.booleans()),
         reverted=draw(st.sampled_from([{}, {str(RUN): EFFECT}])),
         unfinished=draw(st.sampled_from([frozenset(), frozenset({str(RUN)})])),
-        grants=draw(st.sampled_from([{}, {RUN: EXPIRED_EPOCH}, {RUN: 1}, {RUN: 2}])),
+        grant_epochs=draw(st.sampled_from([{}, {RUN: EXPIRED_EPOCH}, {RUN: 1}, {RUN: 2}])),
     )
     return halted(seen) if draw(st.booleans()) else seen
 

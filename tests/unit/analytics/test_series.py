@@ -24,5 +24,5 @@ def test_a_regular_series_has_equal_steps_and_can_be_cut() -> None:
     [([0.0, 1.0], [1.0], 1.0), ([0.0, 1.0], [1.0, 2.0], 0.0), ([0.0, 3.0], [1.0, 2.0], 1.0), ([np.nan], [1.0], 1.0)],
 )
 def test_parts_that_do_not_fit_are_refused(times: list[float], values: list[float], step: float) -> None:
-    with pytest.raises(UsageError, match="expected"):
+    with pytest.raises(UsageError, match=r"expected|must be equally spaced"):
         Series(np.array(times), np.array(values), step)

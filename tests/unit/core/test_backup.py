@@ -54,7 +54,7 @@ def test_every_cut_and_every_flipped_byte_is_noticed() -> None:
             decode(data[:place])
         with pytest.raises((ValueError, UnsupportedFormat)):  # the latter if the version is hit
             decode(data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :])
-    with pytest.raises(ValueError, match="grew"):
+    with pytest.raises(ValueError, match="truncated or extended"):
         decode(data + b"x")
     with pytest.raises(ValueError, match="raftchaos backup"):
         decode(b"")
