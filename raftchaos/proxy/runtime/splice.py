@@ -107,7 +107,7 @@ class SplicePoller:
 
 
 class Splice:
-    """One direction of a connection, relayed inside the kernel. The owner must not read the source meanwhile.
+    """A kernel relay for one direction of a connection. The owner must not read the source meanwhile.
 
     The splice watches the sink while the pipe holds data, and the source while the pipe is empty.
     """

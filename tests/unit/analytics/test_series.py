@@ -20,9 +20,14 @@ def test_a_regular_series_has_equal_steps_and_can_be_cut() -> None:
 
 
 @pytest.mark.parametrize(
-    ("times", "values", "step"),
-    [([0.0, 1.0], [1.0], 1.0), ([0.0, 1.0], [1.0, 2.0], 0.0), ([0.0, 3.0], [1.0, 2.0], 1.0), ([np.nan], [1.0], 1.0)],
+    ("times", "values", "step", "message"),
+    [
+        ([0.0, 1.0], [1.0], 1.0, "arrays of the same length"),
+        ([0.0, 1.0], [1.0, 2.0], 0.0, "a number above 0"),
+        ([0.0, 3.0], [1.0, 2.0], 1.0, "equally spaced"),
+        ([np.nan], [1.0], 1.0, "equally spaced"),
+    ],
 )
-def test_parts_that_do_not_fit_are_refused(times: list[float], values: list[float], step: float) -> None:
-    with pytest.raises(UsageError, match=r"expected|must be equally spaced"):
+def test_parts_that_do_not_fit_are_refused(times: list[float], values: list[float], step: float, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         Series(np.array(times), np.array(values), step)
