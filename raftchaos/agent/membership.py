@@ -253,14 +253,21 @@ class MembershipManager:
         return NotFound(f"there is no node {name!r}; the nodes are {names or 'none'}")
 
     async def _remove(self, name: str, directory: str) -> None:
-        """Remove the peer with this name and data directory ID. An empty ID matches any directory."""
+        """Remove the peer with this name and data directory ID. An empty ID matches any directory.
+
+        Raises:
+            NotFound: If there is no such peer.
+            Refused: If nothing was changed, because the remaining voters would have no quorum.
+            OutcomeUnknown: If the peer has left the registry but is still a Raft member. `_finish_removals` will
+                complete the removal, so it must not be reported as refused.
+        """
         node = self._peer.state.nodes.get(name)
         status = self._peer.log.status()
         is_other_peer = node is not None and directory not in ("", node.directory)
         if is_other_peer or (node is None and name not in _members(status)):
             raise self._unknown_node_error(name)
-        if name in status.quorum.voters:
-            # Check before the registry changes, so that no removal stops halfway.
+        if node is not None and name in status.quorum.voters:
+            # Check before the registry changes, so that a removal rarely stops halfway.
             _check_quorum_without(name, status.quorum)
         if self._adding is not None:
             self._adding.cancel()
@@ -268,8 +275,15 @@ class MembershipManager:
             if node is not None:
                 await self._peer.write(RemoveNode(name, node.directory))
             self._joining.pop(name, None)
-            if name in _members(self._peer.log.status()):
+            if name not in _members(self._peer.log.status()):
+                return
+            try:
                 await self._peer.log.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
+            except Refused as error:
+                raise OutcomeUnknown(
+                    f"{name} has left the node registry, but is still a Raft member: {error.message}",
+                    hint="start the peers that are down; the leader then completes the removal",
+                ) from error
 
     async def _finish_removals(self) -> None:
         """Complete removals that were abandoned because both the leader and the requesting peer failed.

@@ -12,7 +12,7 @@ from raftchaos.agent.membership import MembershipManager, MembershipResponse
 from raftchaos.core.fsm.callers import CALLER, Caller
 from raftchaos.core.fsm.commands import AdmitNode, RegisterNode, RemoveNode, encode
 from raftchaos.core.fsm.machine import ReplicatedState
-from raftchaos.errors import Conflict, NotFound, Refused, UsageError
+from raftchaos.errors import Conflict, NotFound, OutcomeUnknown, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
 from raftchaos.model.state.roles import Role
 from tests.support.agent.lease_cluster import LeaseCluster, peer_context
@@ -162,7 +162,7 @@ def test_nobody_joins_in_the_place_of_a_voter_that_is_half_removed() -> None:
 
         leader = members.cluster.logs["a"]
         remove, leader.remove_member = leader.remove_member, failing  # type: ignore[method-assign]
-        with pytest.raises(Refused, match="not now"):
+        with pytest.raises(OutcomeUnknown, match="not now"):
             await members.of["b"].remove("c")
         with pytest.raises(Refused, match="still a member"):
             await members.of["b"].join(joining("c"), "")
