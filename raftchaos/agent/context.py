@@ -38,7 +38,7 @@ class PeerContext:
         self.clock = clock
         self.meter = meter or Meter()
         self.bus = MessageBus(log)
-        self.request_ids = RequestIdGenerator(name, incarnation)
+        self.request_ids = RequestIdGenerator(directory, incarnation)
 
     @property
     def state(self) -> ClusterState:

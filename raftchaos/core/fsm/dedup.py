@@ -1,8 +1,9 @@
 """Request deduplication, which makes it safe to retry a proposal (Ongaro's dissertation, 6.3).
 
 Every proposal has a request ID. The ID contains the peer's *incarnation*, a number that increases with each start, so
-that a late result never matches a request that was made after a restart. A task submission is the exception: its
-request ID is derived from the task's ID alone.
+that a late result never matches a request that was made after a restart. It also contains the ID of the peer's data
+directory, because a new peer may take the name of a removed one, whose last proposals can commit after its removal. A
+task submission is the exception: its request ID is derived from the task's ID alone.
 
 The state machine caches the results of recent requests, so that a retry changes nothing and gets the same result.
 """
@@ -24,8 +25,8 @@ CachedResult = tuple[str, bytes]
 class RequestIdGenerator:
     """Generates the request IDs of one incarnation. A peer must use only one generator, or its IDs would collide."""
 
-    def __init__(self, name: str, incarnation: int) -> None:
-        self._prefix = f"{name}:{incarnation}:"
+    def __init__(self, directory_id: str, incarnation: int) -> None:
+        self._prefix = f"{directory_id}:{incarnation}:"
         self._count = 0
 
     def next(self) -> str:
@@ -79,13 +80,6 @@ class ResultCache:
             self._younger_bytes = 0
         self._younger[request_id] = data
         self._younger_bytes += len(request_id) + len(data)
-
-    def forget_node(self, name: str) -> None:
-        """Drop the requests of a removed node, because a new peer with its name would reuse the IDs."""
-        prefix = f"{name}:"
-        self._older = {key: value for key, value in self._older.items() if not key.startswith(prefix)}
-        self._younger = {key: value for key, value in self._younger.items() if not key.startswith(prefix)}
-        self._younger_bytes = sum(len(key) + len(value) for key, value in self._younger.items())
 
     def generations(self) -> tuple[list[CachedResult], list[CachedResult]]:
         """Return the entries of the older and of the younger generation, in insertion order."""

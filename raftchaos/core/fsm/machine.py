@@ -12,7 +12,7 @@ from raftchaos.core.apply.transaction import EntryContext
 from raftchaos.core.fsm import results, snapshot
 from raftchaos.core.fsm.audit import AuditSink, build_audit_line
 from raftchaos.core.fsm.callers import Caller
-from raftchaos.core.fsm.commands import Command, Halt, RemoveNode, SubmitTask, UnknownCommandError, decode_with_caller
+from raftchaos.core.fsm.commands import Command, Halt, SubmitTask, UnknownCommandError, decode_with_caller
 from raftchaos.core.fsm.dedup import ResultCache
 from raftchaos.core.fsm.events import EventLog
 from raftchaos.core.fsm.results import CommandResult
@@ -159,15 +159,13 @@ class ReplicatedState:
             if self.audit_sink is not None:
                 self.audit_sink(self.last_audited_index, build_audit_line(entry, command, caller, applied.result))
             self.last_audited_index = entry.index
-        return self._commit(entry, command, applied)
+        return self._commit(entry, applied)
 
-    def _commit(self, entry: CommittedEntry, command: Command, applied: ApplyOutcome) -> CommandResult:
+    def _commit(self, entry: CommittedEntry, applied: ApplyOutcome) -> CommandResult:
         self.previous_state = self.state
         self.state = applied.state
         self.applied_index = entry.index
         result: dict[str, Any] = applied.result
-        if isinstance(command, RemoveNode) and result["ok"]:
-            self._requests.forget_node(command.name)
         if not self._requests.contains(entry.request_id):
             self._requests.remember(entry.request_id, result)
         self.defects.extend(self.events.add(applied.events))

@@ -55,7 +55,9 @@ class Peers:
         for name, found in lacking.items():
             machine: Any = SimpleNamespace(state=self)  # of which only the nodes count
             replica = InMemoryReplica(name, ReplicatedState(), self.network)
-            peer = PeerContext(name, 1, "", log=replica, machine=machine, clock=LogClock(SystemClock(), machine))
+            peer = PeerContext(
+                name, 1, f"dir-{name}", log=replica, machine=machine, clock=LogClock(SystemClock(), machine)
+            )
             executor: Any = Executor(found)
             self.abilities[name] = CapabilityChecker(peer, executor)
 

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
+from raftchaos.agent.context import PeerContext
 from raftchaos.agent.membership import MembershipManager, MembershipResponse
 from raftchaos.core.fsm.callers import CALLER, Caller
-from raftchaos.core.fsm.commands import AdmitNode, RegisterNode, RemoveNode, encode
+from raftchaos.core.fsm.commands import AdmitNode, DrainNode, RegisterNode, RemoveNode, encode
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Conflict, NotFound, OutcomeUnknown, Refused, UsageError
 from raftchaos.model.api.cluster import JoinBody
@@ -287,5 +288,17 @@ def test_a_removed_observer_leaves_the_registry_and_the_members() -> None:
         members.cluster.observers.add("d")
         await members.cluster.logs["a"].propose("half-a-removal", encode(RemoveNode("d")))
         await until(lambda: members.cluster.observers == set(), 60)
+
+    play(scenario)
+
+
+def test_a_new_peer_does_not_get_the_cached_result_of_a_removed_peer_with_its_name() -> None:
+    async def scenario(members: Members) -> None:
+        log = members.cluster.logs["b"]
+        removed_peer = peer_context(log, 1)
+        new_peer = PeerContext("b", 1, "another-directory", log=log, machine=log.machine, clock=removed_peer.clock)
+        await removed_peer.write(DrainNode("a", True))
+        await new_peer.write(DrainNode("a", False))
+        assert not new_peer.state.nodes["a"].drained
 
     play(scenario)

@@ -82,15 +82,6 @@ def test_a_refusal_is_repeated_too() -> None:
     assert not world.state.tasks
 
 
-def test_requests_of_a_removed_node_are_forgotten() -> None:
-    world = StateMachineDriver(2)
-    world.do(c.UpdateProxies("n1", 1, ["a"]), "n1:1:1")
-    world.must(c.RemoveNode("n1"))
-    world.must(world.registration("n1", directory="new"))
-    assert "repeated" not in world.do(c.UpdateProxies("n1", 1, ["b"]), "n1:1:1")
-    assert world.state.nodes["n1"].proxies == ("b",)
-
-
 def test_the_window_always_remembers_half_and_never_more_than_all() -> None:
     window = ResultCache()
     for place in range(limits.MAX_DEDUP_REQUESTS * 2):
