@@ -65,7 +65,7 @@ class OneAtATime:
 
     def on_report(self, now_ms: float, node: str, seen: TrialReport) -> None:
         for dealt in self._table.on_report(now_ms, node, seen):
-            dealt.touched = dealt.faults  # so that it gives up as soon where the proxies are not used
+            dealt.reached_faults = dealt.faults  # so that it gives up as soon where the proxies are not used
         for contest in self._contests:
             contest.observe_complete_blocks()
             if contest.is_confirmed:
@@ -208,7 +208,7 @@ def main() -> None:
     rows = [
         [str(count), name, *row([searched(SEARCHES[name], count, seed, seconds) for seed in seeds], seconds)]
         for count in options.dependencies
-        for name in options.only
+        for name in options.replaces_all
     ]
     show(machine(), table(heads, rows))
 

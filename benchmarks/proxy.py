@@ -10,7 +10,7 @@ ids` each with a head that was never seen before, `in parts` with head and body 
 messages of the same sizes that are not HTTP, which it only relays: the difference is what following costs. `cpu_us` is
 the CPU time of the way's process for one request with its response. `times` divides ours by another way's of the same
 round. Injected latency is that of 256 connections that ask 2000 times a second together, few enough that none waits for
-a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS` is TLS on both sides.
+a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS_PREFIX` is TLS on both sides.
 At last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
 `--only` measures what has these words in its name. `followed` is what the followers of Redis and Kafka take.
 """
@@ -246,14 +246,14 @@ async def run(arguments: argparse.Namespace) -> None:
             if arguments.first:
                 for pid in (os.getpid(), service, *(way.process.pid for way in places if way.process)):
                     weigh(pid, FIRST)
-            found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.only)
+            found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.replaces_all)
         async with encrypted([sys.executable, __file__, "--serve", "--certificate"]) as places:
             wanted = measurements_of_tls(places, arguments.seconds)
-            found |= await measured(wanted, arguments.rounds, arguments.only)
-        raft = None if arguments.only else await beside_raft(port, 1000, RAFT_SECONDS)
+            found |= await measured(wanted, arguments.rounds, arguments.replaces_all)
+        raft = None if arguments.replaces_all else await beside_raft(port, 1000, RAFT_SECONDS)
     others = [f"times {name}" for name in names if name != "raftchaos"]
     tables = [table(["", "", *names, *others], rows(found, names))] if found else []
-    if not arguments.only or any(words in FOLLOWED for words in arguments.only):
+    if not arguments.replaces_all or any(words in FOLLOWED for words in arguments.replaces_all):
         found[FOLLOWED] = by_protocol(arguments.rounds)
         costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in found[FOLLOWED].items()]
         tables.append(table([FOLLOWED, "us", "us more in a cluster"], costs))

@@ -45,7 +45,7 @@ def main() -> None:
     cpu = quantiles(later, 1)
     figures = {"first_ms": round(first * 1e3, 1), **cpu}
     result = {**vars(asked), "cpu": figures, "series": series, "kib": size, "machine": machine()}
-    bound = max_series(asked.nodes, asked.running, asked.tasks, len(source.figures().links))
+    bound = max_series(asked.nodes, asked.running, asked.tasks, len(source.replica_metrics().links))
     row = (asked.nodes, asked.tasks, asked.running, series, bound, size, *figures.values())
     head = ("nodes", "tasks", "running", "series", "bound", "KiB", "first ms", "p50", "p90", "p99", "max")
     show(result, table(head, [row]))

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
+from raftchaos.address import DEFAULT_API, HTTP_PREFIX, parse_peers
 from raftchaos.cli import PEER_VARIABLE
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
 from raftchaos.files import absolute_path, write_atomically
@@ -118,7 +118,7 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
             )
         peers = login.peers
     if login is None:
-        return peers, Credentials(insecure=True) if peer_option.startswith(INSECURE) else None
+        return peers, Credentials(insecure=True) if peer_option.startswith(HTTP_PREFIX) else None
     certificate = Path(login.certificate) if login.certificate else None
     if certificate is not None:
         check_private_file(certificate)

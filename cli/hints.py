@@ -88,7 +88,7 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
             if proxy_hints := await unused_proxy_warnings(client, view) or await _bypassed_proxy_hints(client, view):
                 return proxy_hints
         return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
-    if category is ReasonCategory.NOT_WELL:
+    if category is ReasonCategory.UNHEALTHY_BASELINE:
         errors_before = await initial_errors
         errors_after = await _fetch_upstream_errors(client)
         unreachable = [proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)]

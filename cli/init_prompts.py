@@ -12,7 +12,7 @@ import click
 from raftchaos.address import format_address
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
-from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, rank_dependencies, sockets
+from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, list_tcp_sockets, rank_dependencies
 from raftchaos.onboarding.experiments import HealthCriteria, parse_dependency, parse_status
 from raftchaos.onboarding.service import observe_service, parse_service_location
 
@@ -47,7 +47,7 @@ def prompt_service() -> tuple[Service, ServiceObservation]:
 
 def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
     """Prompt for the service's dependencies, suggesting its open connections. Returns names and addresses."""
-    open_sockets = sockets()
+    open_sockets = list_tcp_sockets()
     port = service.port if service.is_local else 0
     process_info = find_socket_owners(open_sockets, port)
     suggestions = rank_dependencies(

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from raftchaos.address import DEFAULT_API, INSECURE
+from raftchaos.address import DEFAULT_API, HTTP_PREFIX
 from raftchaos.cli import PEER_VARIABLE
 from raftchaos.errors import UsageError
 
@@ -95,10 +95,10 @@ def peer_option(function: F) -> F:
     """Add `--peer HOST:PORT[,…]` and `--insecure`, which is equivalent to prefixing the peers with http://."""
 
     def apply_insecure(context: click.Context, _: click.Parameter, peers: str) -> str:
-        return INSECURE + peers.removeprefix(INSECURE) if context.meta.get(INSECURE) else peers
+        return HTTP_PREFIX + peers.removeprefix(HTTP_PREFIX) if context.meta.get(HTTP_PREFIX) else peers
 
     def remember_insecure(context: click.Context, _: click.Parameter, is_insecure: bool) -> None:
-        context.meta[INSECURE] = is_insecure
+        context.meta[HTTP_PREFIX] = is_insecure
 
     insecure_option = click.option(
         "--insecure",

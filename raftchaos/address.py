@@ -15,9 +15,9 @@ _MAX_CLUSTER_PORTS: Final = 64
 """The most ports for proxying one clustered service, such as Kafka. Each port counts as a proxy."""
 DEFAULT_API: Final = "127.0.0.1:7480"
 """The default address of a peer's API, for both the peer and its clients."""
-HTTPS: Final = "https://"
+HTTPS_PREFIX: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
-INSECURE: Final = "http://"
+HTTP_PREFIX: Final = "http://"
 """The prefix that explicitly selects plain HTTP, without TLS, for an address."""
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A host name or an IPv4 address. Underscores are allowed because Docker Compose uses them in service names."""
@@ -59,13 +59,13 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
     The port of an HTTPS address defaults to 443. An invalid address raises UsageError; `what` describes the address in
     the error message.
     """
-    if not text.startswith(HTTPS):
+    if not text.startswith(HTTPS_PREFIX):
         return *parse_address(text, what=what), False
-    address = text.removeprefix(HTTPS).removesuffix("/")
+    address = text.removeprefix(HTTPS_PREFIX).removesuffix("/")
     if "/" in address:
         raise _invalid_address(
             f"{text[:200]!r} for {what}",
-            f"{HTTPS}HOST[:PORT] without a path",
+            f"{HTTPS_PREFIX}HOST[:PORT] without a path",
             hint="keep the path in the client's settings, and append it to the proxy's address there",
         )
     has_port = re.search(r":[0-9]+$", address) and not address.endswith("]")
@@ -95,7 +95,7 @@ def _invalid_address(actual: str, requirement: str, *, hint: str | None = None) 
 
 def describe_address_change(listen: str, upstream: str) -> str:
     """Return a phrase that tells the user which address to use so that a client goes through the proxy."""
-    scheme = INSECURE if upstream.startswith(HTTPS) else ""
+    scheme = HTTP_PREFIX if upstream.startswith(HTTPS_PREFIX) else ""
     return f"{scheme}{listen} instead of {upstream}"
 
 

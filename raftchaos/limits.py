@@ -53,7 +53,7 @@ LATE_REQUEST_SECONDS: Final = 5.0
 MAX_DEGRADED_REASONS: Final = 8
 """The number of reasons that one node can give for being degraded."""
 MAX_DEGRADED_REASON_BYTES: Final = 120
-MAX_NODE_TROUBLES: Final = 3
+MAX_NODE_PROBLEMS: Final = 3
 """The recent problems that are remembered per node. A verdict looks back only a minute or two."""
 OLD_REAPER_POLL_INTERVAL: Final = 0.1
 """A starting peer checks this often whether the previous reaper has exited."""

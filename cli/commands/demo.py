@@ -137,8 +137,8 @@ def run_demo() -> DemoOutcome:
         except asyncio.CancelledError:
             raise KeyboardInterrupt from None
         finally:
-            if demonstration.family:
-                kill_marked(demonstration.family)
+            if demonstration.process_marker:
+                kill_marked(demonstration.process_marker)
 
 
 def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:

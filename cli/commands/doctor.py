@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, INSECURE
+from raftchaos.address import DEFAULT_API, HTTP_PREFIX
 from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.output import colorize, escape, show, table
@@ -61,7 +61,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
     start_command = (
         "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     )
-    scheme = INSECURE if settings.insecure or peers.startswith(INSECURE) else ""
+    scheme = HTTP_PREFIX if settings.insecure or peers.startswith(HTTP_PREFIX) else ""
     peer_addresses = [scheme + address for address in (require_addresses(peers) if peers_given else [settings.listen])]
     peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
     peer_is_running = find_socket(settings.listen) is not None

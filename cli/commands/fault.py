@@ -221,10 +221,10 @@ def _revert_offline(data_dir: Path | None, output: str) -> None:
 
     folder = absolute_path(data_dir) if data_dir else find_local_data_dir()
     outcome = revert_all(folder)
-    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.left}
-    if outcome.left:
-        reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.left.items())
-        failed_share = f"{len(outcome.left)} of {len(outcome.reverted) + len(outcome.left)} runs"
+    data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.problem_by_run}
+    if outcome.problem_by_run:
+        reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.problem_by_run.items())
+        failed_share = f"{len(outcome.problem_by_run)} of {len(outcome.reverted) + len(outcome.problem_by_run)} runs"
         raise RevertFailed(
             f"{failed_share} could not be reverted, or not recorded as reverted:{reasons}",
             hint="fix these problems and run the command again",

@@ -53,7 +53,7 @@ def command(files: tuple[Path, ...], output: str) -> None:
             continue
         documents += conversion.documents
         lost += conversion.remarks.lost
-        decided += conversion.remarks.decided
+        decided += conversion.remarks.approximated
         ignored += conversion.remarks.ignored
     if errors and not (documents or lost):
         raise errors[0]

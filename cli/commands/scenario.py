@@ -24,7 +24,7 @@ def list_scenarios(output: str) -> None:
     Example:
       raftchaos scenario list
     """
-    questions = scenarios.questions()
+    questions = scenarios.descriptions()
     rows = table("scenario", "question", no_wrap=["scenario"])
     for name, question in questions.items():
         rows.add_row(name, escape(question))
@@ -47,7 +47,7 @@ def show_scenario(name: str, output: str) -> None:
       raftchaos scenario show zone-outage > experiment.yaml
       raftchaos scenario show flapping | raftchaos run - --wait
     """
-    text = scenarios.text(name)
+    text = scenarios.read_yaml(name)
     if text is None:
         raise NotFound(f"there is no scenario {name!r}", hint="`raftchaos scenario list` shows all")
     if output == "json":

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from raftchaos import limits
 from raftchaos.cli.runner import submit_and_wait
 from raftchaos.cli.views.output import escape, format_duration, print_note, table
-from raftchaos.cli.views.task import conditions_part, disarmed_part, mode_suffix, pods_part, search_parts
+from raftchaos.cli.views.task import conditions_part, disabled_safety_nets_part, mode_suffix, pods_part, search_parts
 from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.report.text import format_fault
@@ -70,7 +70,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
     ]
     stages = (f"stage {number} on {', '.join(nodes)}" for number, nodes in enumerate(preview.stages, start=1))
     parts += [escape(stage) for stage in stages]
-    parts += disarmed_part(preview)
+    parts += disabled_safety_nets_part(preview)
     rows = table("step", "faults", "delay", "seconds", "runs on", right=["delay", "seconds"])
     for step in preview.steps:
         nodes = [run.node for run in step.runs if run.node != ANY_NODE]

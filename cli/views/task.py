@@ -127,7 +127,7 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
     parts: list[RenderableType] = [
         heading,
         *_approval_part(view),
-        *disarmed_part(view),
+        *disabled_safety_nets_part(view),
         *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
@@ -221,7 +221,7 @@ def _verdict_part(view: TaskView) -> list[RenderableType]:
     return [*parts, f"{verdict_line}; {NO_VERDICT_HINT}" if view.verdict == Verdict.OBSERVED else verdict_line]
 
 
-def disarmed_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
+def disabled_safety_nets_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
     """Return a line that names the safety nets that a task or preview has disabled."""
     return [f"[yellow]without the safety net {escape(', '.join(view.disarmed))}[/]"] if view.disarmed else []
 

@@ -184,9 +184,9 @@ class Agent:
             now=now,
             lease_epoch=self._lease.epoch,
             lease_seconds_left=self._lease.end - now if self._lease.is_valid(now) else 0.0,
-            replayed=self._replayed,
-            clean=self._executor.clean,
-            ready=self._executor.ready,
+            log_replayed=self._replayed,
+            earlier_faults_reverted=self._executor.has_reverted_leftovers,
+            executor_ready=self._executor.ready,
             halted=self._halts.halted,
             stopping=self._stopping,
             local_runs=self._runs,
@@ -212,7 +212,7 @@ class Agent:
             return None
         now = self._peer.clock.boot()
         deadlines = [
-            run.started_at + run.duration_seconds for run in self._runs.values() if run.phase is LocalRunPhase.ON
+            run.started_at + run.duration_seconds for run in self._runs.values() if run.phase is LocalRunPhase.ACTIVE
         ]
         deadlines.append(self._lease.end)
         delays = [deadline - now for deadline in deadlines if deadline > now]
@@ -275,7 +275,7 @@ class Agent:
                 local, *self._injection_failure_status(local, error, one_shot=step is not None and step.one_shot)
             )
         else:
-            local.phase = LocalRunPhase.ON
+            local.phase = LocalRunPhase.ACTIVE
             local.started_at = self._peer.clock.boot()
             log.info("injected run=%s targets=%s", local.id, ",".join(local.targets))
             for fault, _ in self._executor.injections(str(local.id)):
@@ -364,7 +364,7 @@ class Agent:
             self.wake()
 
     def _finish(self, local: LocalRun, status: RunStatus, reason: str) -> None:
-        local.phase = LocalRunPhase.OFF
+        local.phase = LocalRunPhase.REVERTED
         local.status = status
         local.reason = reason
         affected_counts = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
@@ -405,7 +405,7 @@ class Agent:
         pod, because pods that never get a run are looked up again.
         """
         runs = self._peer.state.runs_of(run.task)
-        restarted = any(other.id.step == run.step and other.reason == run_reasons.REPLACED for other in runs)
+        restarted = any(other.id.step == run.step and other.reason == run_reasons.TARGET_REPLACED for other in runs)
         return step.retarget and (restarted or bool(step.pods))
 
     async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:
@@ -424,7 +424,7 @@ class Agent:
         )
         answered = await self._report(action.run, command)
         local = self._runs.get(action.run)
-        if answered and local is not None and local.phase is LocalRunPhase.OFF:
+        if answered and local is not None and local.phase is LocalRunPhase.REVERTED:
             local.end_reported = True
 
     # ---- Helpers

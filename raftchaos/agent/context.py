@@ -49,7 +49,10 @@ class PeerContext:
     def node(self) -> Node | None:
         """This peer's registry entry, or None if the entry does not belong to this incarnation."""
         node = self.state.nodes.get(self.name)
-        is_current = node is not None and (node.incarnation, node.directory) == (self.incarnation, self.directory)
+        is_current = node is not None and (node.incarnation, node.data_directory_id) == (
+            self.incarnation,
+            self.directory,
+        )
         return node if is_current else None
 
     async def propose(self, command: Command, request_id: str = "") -> ProposalResult:

@@ -36,14 +36,14 @@ class StoredIdentity(Record, frozen=True):
     name: str
     cluster: str
     """The ID of the cluster that the peer is founding, is joining or belongs to. Initially empty."""
-    member: bool
+    has_raft_files: bool
     """Whether the peer's Raft files have been created. From then on, they must exist."""
-    voted: bool
+    was_admitted: bool
     """Whether the peer has ever been a voter or an observer.
 
     If such a peer is no longer a member, it has been removed and does not rejoin by itself.
     """
-    directory: str
+    directory_id: str
     """The random ID of this directory. It distinguishes the peer from one of the same name that lost its data."""
     incarnation: Count
     """The incarnation of the latest start, based on the clock. It grows and is unique even among directory copies."""
@@ -108,7 +108,12 @@ class DataDirectory:
         if previous is None:
             self._write(
                 StoredIdentity(
-                    name, cluster="", member=False, voted=False, directory=uuid.uuid4().hex, incarnation=now_ms
+                    name,
+                    cluster="",
+                    has_raft_files=False,
+                    was_admitted=False,
+                    directory_id=uuid.uuid4().hex,
+                    incarnation=now_ms,
                 )
             )
         else:
@@ -128,20 +133,20 @@ class DataDirectory:
     def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
         """Store the ID of the cluster, before the Raft files are created. `founds` marks the peer as a voter."""
         assert self.identity is not None
-        self._write(replace(self.identity, cluster=cluster, voted=founds))
+        self._write(replace(self.identity, cluster=cluster, was_admitted=founds))
         return self.identity
 
     def mark_raft_files_created(self) -> None:
         """Record that the Raft files exist, so that a later start without them is not mistaken for a new peer."""
         assert self.identity is not None
-        if not self.identity.member:
-            self._write(replace(self.identity, member=True))
+        if not self.identity.has_raft_files:
+            self._write(replace(self.identity, has_raft_files=True))
 
     def mark_admitted(self) -> None:
         """Record that this peer has become a voter or an observer."""
         assert self.identity is not None
-        if not self.identity.voted:
-            self._write(replace(self.identity, voted=True))
+        if not self.identity.was_admitted:
+            self._write(replace(self.identity, was_admitted=True))
 
     def _write(self, identity: StoredIdentity) -> None:
         write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)

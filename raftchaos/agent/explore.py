@@ -122,7 +122,9 @@ class TrialRelay:
         except RaftchaosError as error:  # The executor notices if the data plane has lost the run.
             LOGGER.debug("the proxies sent no trial report for run=%s: %s", run, error)
             return
-        report = replace(report, unused=report.unused + self._skipped_trials.pop(run.task, ()))
+        report = replace(
+            report, unused_trial_numbers=report.unused_trial_numbers + self._skipped_trials.pop(run.task, ())
+        )
         unsent = self._unsent_reports.get(run.task)
         self._unsent_reports[run.task] = report if unsent is None else merge_reports([unsent, report])
 
@@ -197,7 +199,7 @@ class SearchCoordinator:
             search = self._searches.get(task.id)
             if search is None or search.term != state.term:
                 engine = SearchEngine(
-                    task.orchestration.explore, task.orchestration.seed, state.term, task.searched.findings
+                    task.orchestration.explore, task.orchestration.seed, state.term, task.exploration_progress.findings
                 )
                 search = self._searches[task.id] = _ActiveSearch(state.term, engine, now, now)
                 self._wake.set()
@@ -223,7 +225,7 @@ class SearchCoordinator:
         ):
             search.written_at = now
         else:
-            search.dirty = findings != task.searched.findings
+            search.dirty = findings != task.exploration_progress.findings
 
     @contextmanager
     def _contain_errors(self, task: str) -> Iterator[None]:
@@ -232,7 +234,7 @@ class SearchCoordinator:
             yield
         except Exception:  # The peer must survive a bug in the search.
             LOGGER.exception("a bug in raftchaos has stopped the search of task=%s", task)
-            self._propose(EndSearch(self._peer.state.term, task, run_reasons.DEFECT))
+            self._propose(EndSearch(self._peer.state.term, task, run_reasons.INTERNAL_ERROR))
 
     def _propose(self, command: LeaderCommand) -> bool:
         return self._peer.log.propose_as_leader(self._peer.request_ids.next(), encode(command), command.term)

@@ -89,7 +89,7 @@ class LocalHalts:
         if not _is_valid_id(key):
             raise UsageError(f"invalid halt id: expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes of printable text")
         reason = reason.encode("utf-8", "replace").decode()  # A lone surrogate could not be stored or sent.
-        if key in self._peer.state.lifted:
+        if key in self._peer.state.lifted_halts:
             return HaltAnswer(key, True, (self._peer.name,))
         halt = HaltRecord(key, reason[: limits.MAX_REASON_LENGTH], self._peer.name, int(self._peer.clock.wall() * 1000))
         self._obey(halt, CALLER.get())
@@ -111,7 +111,7 @@ class LocalHalts:
     # ---- Adding and lifting halts
 
     def _obey(self, halt: HaltRecord, caller: Caller | None) -> None:
-        if halt.id in self._halts or halt.id in self._peer.state.lifted:
+        if halt.id in self._halts or halt.id in self._peer.state.lifted_halts:
             return
         if len(self._halts) >= limits.MAX_LOCAL_HALTS:
             log.warning("ignored the halt %s: this peer already has %d halts", halt.id, len(self._halts))
@@ -132,7 +132,7 @@ class LocalHalts:
     def _on_applied(self) -> None:
         self._durability_changed.set()
         state = self._peer.state
-        lifted = [halt_id for halt_id in self._halts if halt_id in state.lifted]
+        lifted = [halt_id for halt_id in self._halts if halt_id in state.lifted_halts]
         for halt_id in lifted:
             del self._halts[halt_id]
             self._request_ids.pop(halt_id, None)
@@ -147,7 +147,7 @@ class LocalHalts:
 
     def _is_committed(self, halt_id: str) -> bool:
         state = self._peer.state
-        return halt_id in state.halts or halt_id in state.lifted
+        return halt_id in state.halts or halt_id in state.lifted_halts
 
     # ---- Disk, broadcast and log
 

@@ -105,7 +105,7 @@ class HookRunner:
         self._due = {}
         self._probes = {}
         for task in state.tasks.values():
-            if task.hooks_at is not None and self._peer.name in assigned_nodes(SourcePolicy.ONE, task, state.nodes):
+            if task.hook_phase is not None and self._peer.name in assigned_nodes(SourcePolicy.ONE, task, state.nodes):
                 self._add_due_hooks(task)
         self._results = {key: command for key, command in self._results.items() if key in self._due}
         self._failure_counts = {key: count for key, count in self._failure_counts.items() if key in self._due}
@@ -114,13 +114,13 @@ class HookRunner:
 
     def _add_due_hooks(self, task: Task) -> None:
         """Add the hooks of a task that are due and have not been called yet."""
-        trigger = task.hooks_at
+        trigger = task.hook_phase
         assert trigger is not None
-        called = {call.hook for call in task.called if call.at is trigger}
+        called = {call.hook for call in task.hook_calls if call.at is trigger}
         for index, hook in enumerate(task.orchestration.hooks):
             if trigger in hook.at and index not in called:
                 key = f"{task.id}/{trigger}/{index}"
-                probe = hook.asks
+                probe = hook.action
                 if probe.type == "http":
                     headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
                     probe = replace(probe, parameters={**probe.parameters, "headers": headers})

@@ -144,9 +144,9 @@ class Leader:
         incarnation, last_number = leadership.last_sample.get(sender, (0, 0))
         if incarnation != node.incarnation:
             last_number = 0
-        new_samples = message.readings[max(0, last_number + 1 - message.first) :]
+        new_samples = message.samples[max(0, last_number + 1 - message.first_sequence_number) :]
         leadership.evaluator.on_samples(int(self._peer.clock.wall() * 1000), state, sender, new_samples)
-        last_number = max(last_number, message.first + len(message.readings) - 1)
+        last_number = max(last_number, message.first_sequence_number + len(message.samples) - 1)
         leadership.last_sample[sender] = node.incarnation, last_number
         self._peer.bus.send(sender, SampleAck(leadership.term, node.incarnation, last_number))
 

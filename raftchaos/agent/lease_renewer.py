@@ -100,12 +100,12 @@ class LeaseRenewer:
             self._peer.incarnation,
             self._peer.directory,
             seq=self.lease.ping(now),
-            applied=self._peer.log.status().applied_index,
+            applied_index=self._peer.log.status().applied_index,
             newest_pong=self.lease.newest_pong,
             health_problems=tuple(reason[: limits.MAX_DEGRADED_REASON_BYTES] for reason in self._health())[
                 : limits.MAX_DEGRADED_REASONS
             ],
-            reverting=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
+            reverting_runs=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
         )
         self._last_ping_failed = not self._peer.bus.send(leader, ping)
 
@@ -125,7 +125,7 @@ class LeaseRenewer:
         if pong.incarnation != self._peer.incarnation:
             return  # The pong answers a ping of an earlier incarnation.
         self._peer.clock.sync_to_leader(pong.wall_ms)
-        self._notify(self.lease.on_pong(pong.seq, pong.commit, self._peer.clock.boot()))
+        self._notify(self.lease.on_pong(pong.seq, pong.commit_index, self._peer.clock.boot()))
 
     def _on_applied(self) -> None:
         self._notify(self.lease.on_applied(self._peer.log.status().applied_index, self._peer.clock.boot()))
@@ -137,9 +137,9 @@ class LeaseRenewer:
         self._wake.set()
 
     def _notify(self, change: LeaseChange) -> None:
-        if change.lapsed is not None:
+        if change.expired_epoch is not None:
             for listener in self._listeners:
-                listener.on_lapsed(change.lapsed)
+                listener.on_lapsed(change.expired_epoch)
         if change.renewed:
             for listener in self._listeners:
                 listener.on_renewed(self.lease.end, self.lease.epoch)

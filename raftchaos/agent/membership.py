@@ -122,7 +122,7 @@ class MembershipManager:
     async def remove(self, name: str) -> None:
         """Ask the leader to remove the peer that now has this name. Raises `NotFound`, `Refused` or `NoQuorum`."""
         node = self._peer.state.nodes.get(name)
-        directory = "" if node is None else node.directory
+        directory = "" if node is None else node.data_directory_id
         try:
             await self._send_request(
                 MembershipRequest(self._peer.request_ids.next(), "remove", name, directory, caller=CALLER.get())
@@ -263,7 +263,7 @@ class MembershipManager:
         """
         node = self._peer.state.nodes.get(name)
         status = self._peer.log.status()
-        is_other_peer = node is not None and directory not in ("", node.directory)
+        is_other_peer = node is not None and directory not in ("", node.data_directory_id)
         if is_other_peer or (node is None and name not in _members(status)):
             raise self._unknown_node_error(name)
         if node is not None and name in status.quorum.voters:
@@ -273,7 +273,7 @@ class MembershipManager:
             self._adding.cancel()
         async with self._change_lock:
             if node is not None:
-                await self._peer.write(RemoveNode(name, node.directory))
+                await self._peer.write(RemoveNode(name, node.data_directory_id))
             self._joining.pop(name, None)
             if name not in _members(self._peer.log.status()):
                 return

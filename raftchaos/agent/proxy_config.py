@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from raftchaos import limits
 from raftchaos.address import (
-    HTTPS,
+    HTTPS_PREFIX,
     format_address,
     is_ip_address,
     is_loopback,
@@ -43,7 +43,7 @@ class ProxyConfig:
     """The configuration of a proxy, as stored in the data directory."""
 
     name: str
-    asked: str
+    requested_listen: str
     """The requested listen address, whose port may be 0."""
     listen: str
     """The actual listen address."""
@@ -54,7 +54,7 @@ class ProxyConfig:
     ca: str = ""
     client_certificate: str = ""
     tls: str = ""
-    called: str = ""
+    toxiproxy_name: str = ""
     """The proxy's name in the toxiproxy API, or empty if it was neither created nor moved through that API."""
     own_certificate: str = ""
     """The certificates (PEM) that clients must trust, if this peer has generated the proxy's certificate."""
@@ -77,7 +77,9 @@ class ProxyConfig:
     def to_record(self) -> ProxyRecord:
         """Return the proxy as the API shows it, without statistics."""
         certificates = self.certificate, self.own_certificate
-        return ProxyRecord(self.name, self.listen, self.upstream, None, *certificates, self.called, self.cluster)
+        return ProxyRecord(
+            self.name, self.listen, self.upstream, None, *certificates, self.toxiproxy_name, self.cluster
+        )
 
 
 def validate_proxy(config: ProxyConfig) -> None:
@@ -126,7 +128,7 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
     tls = config.tls
     if tls not in INNER_TLS_MODES:
         raise UsageError(f"found {tls[:40]!r} for tls, expected {' or '.join(INNER_TLS_MODES)}")
-    if config.cluster or config.upstream.startswith(HTTPS):
+    if config.cluster or config.upstream.startswith(HTTPS_PREFIX):
         upstream = "a cluster" if config.cluster else config.upstream
         raise UsageError(
             f"cannot use tls {tls} for {upstream}: the service must be the HOST:PORT of one PostgreSQL or MySQL server"

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, parse_address, parse_service
+from raftchaos.address import HTTPS_PREFIX, parse_address, parse_service
 from raftchaos.agent.proxy_config import (
     ProxyConfig,
     bound_address,
@@ -108,7 +108,7 @@ class ProxyManager:
     def matches(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether the proxy exists with these addresses. `listen` may be the actual or the requested address."""
         config = self._configs.get(name)
-        return config is not None and listen in (config.asked, config.listen) and upstream == config.upstream
+        return config is not None and listen in (config.requested_listen, config.listen) and upstream == config.upstream
 
     async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
         """Start the stored proxies and the configured ones, which take precedence.
@@ -164,7 +164,7 @@ class ProxyManager:
             await self._forget_servers(configured)
         self._configs[configured.name] = configured
 
-    async def would_move(self, name: str, listen: str, upstream: str) -> bool:
+    async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether these addresses differ from the proxy's, after resolving `listen`.
 
         Raises:
@@ -195,7 +195,7 @@ class ProxyManager:
             HostEnvironmentError: If the proxy cannot listen on the address.
         """
         requested = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
-        if any(files) or upstream.startswith(HTTPS):
+        if any(files) or upstream.startswith(HTTPS_PREFIX):
             await asyncio.to_thread(validate_proxy, requested)
         else:  # No file is read, so a thread would cost more than the validation.
             validate_proxy(requested)
@@ -253,16 +253,16 @@ class ProxyManager:
             previous = self._require(name)
             await asyncio.to_thread(validate_proxy, replace(previous, listen=listen, upstream=upstream))
             requested_listen, actual_listen = (
-                (previous.asked, previous.listen) if listen == previous.listen else (listen, listen)
+                (previous.requested_listen, previous.listen) if listen == previous.listen else (listen, listen)
             )
             await self._stop_or_restore(previous)
             self._drop(name)  # Close first, because the new address may be another spelling of the old one.
             self._configs[name] = replace(
                 previous,
-                asked=requested_listen,
+                requested_listen=requested_listen,
                 listen=actual_listen,
                 upstream=upstream,
-                called=previous.called or name,
+                toxiproxy_name=previous.toxiproxy_name or name,
             )
             try:
                 await self._start(self._configs[name], {})
@@ -314,7 +314,7 @@ class ProxyManager:
             log.debug("the proxy process returned no counters: %s", error)
         records = []
         for record in self.records_without_stats():
-            records += await self._with_server_proxies(record) if record.cluster else [record]
+            records += await self._with_server_proxies(record) if record.cluster_ports else [record]
         return tuple(replace(record, stats=stats.get(record.name)) for record in records)
 
     async def _with_server_proxies(self, primary: ProxyRecord) -> list[ProxyRecord]:
@@ -330,7 +330,7 @@ class ProxyManager:
             announced = AnnouncedServers(problems=(str(error),))
         servers = dict(zip(server_proxies, announced.servers, strict=False))
         return [replace(primary, problems=announced.problems)] + [
-            ProxyRecord(name, listen, servers.get(name, ""), None, primary.certificate, part_of=primary.name)
+            ProxyRecord(name, listen, servers.get(name, ""), None, primary.certificate, bootstrap_proxy=primary.name)
             for name, listen in server_proxies.items()
         ]
 
@@ -366,7 +366,7 @@ class ProxyManager:
 
     async def _start(self, config: ProxyConfig, inherited: dict[str, HasFileno]) -> None:
         addresses = {
-            config.name: (config.listen, config.asked),
+            config.name: (config.listen, config.requested_listen),
             **{name: (address, address) for name, address in config.server_proxies.items()},
         }
         sockets: dict[str, HasFileno] = {}
@@ -395,7 +395,7 @@ class ProxyManager:
             else None
         )
         for number, (name, listen) in enumerate({config.name: config.listen, **config.server_proxies}.items()):
-            spec = ProxySpec(name, listen, config.upstream, *files, cluster=cluster, number=number)
+            spec = ProxySpec(name, listen, config.upstream, *files, cluster=cluster, server_number=number)
             await self._control.add_proxy(spec, sockets[name])
 
     async def _stop(self, config: ProxyConfig) -> None:

@@ -92,11 +92,11 @@ class View:
     lease_epoch: int
     lease_seconds_left: float
     """The remaining time of the lease. It is zero or negative if there is no lease."""
-    replayed: bool
+    log_replayed: bool
     """Whether the log that existed at startup has been applied. Until then, `state` is outdated."""
-    clean: bool
+    earlier_faults_reverted: bool
     """Whether all faults of earlier incarnations have been reverted."""
-    ready: bool
+    executor_ready: bool
     """Whether the executor can inject faults."""
     halted: bool = False
     """Whether a local halt is in force."""
@@ -119,7 +119,7 @@ class View:
     @property
     def is_halting(self) -> bool:
         """Whether all faults must be reverted."""
-        return self.halted or self.stopping or (self.replayed and self.state.halted)
+        return self.halted or self.stopping or (self.log_replayed and self.state.halted)
 
     @property
     def halt_reason(self) -> str:
@@ -149,7 +149,7 @@ def reconcile(view: View) -> Decision:
     actions: list[Action] = []
     for run_id in sorted(view.local_runs):
         actions.extend(_reconcile_local(view, view.local_runs[run_id]))
-    if view.replayed:
+    if view.log_replayed:
         for run_id in sorted(view.state.runs):
             actions.extend(_reconcile_desired(view, view.state.runs[run_id], grant_epochs, offered_at))
     return Decision(tuple(actions), grant_epochs, offered_at)
@@ -168,8 +168,8 @@ def offer_delay(node: str, run: RunId) -> float:
 
 
 def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
-    desired = view.state.runs.get(local.id) if view.replayed else None
-    if local.phase is LocalRunPhase.ON:
+    desired = view.state.runs.get(local.id) if view.log_replayed else None
+    if local.phase is LocalRunPhase.ACTIVE:
         if local.irreversible:
             yield from _reconcile_irreversible(view, local, desired)
         else:
@@ -182,7 +182,7 @@ def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
         and desired.live
     ):
         yield ReportFinished(local.id, RunStatus.REVERT_FAILED, local.problem, local.effects)
-    elif local.phase is LocalRunPhase.OFF and view.replayed:
+    elif local.phase is LocalRunPhase.REVERTED and view.log_replayed:
         yield from _reconcile_reverted(view, local, desired)
 
 
@@ -193,7 +193,7 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         # If the undo journal marks the run as reverted, the reaper (the watchdog process) has reverted the run because
         # the lease expired.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
-    elif not view.replayed:
+    elif not view.log_replayed:
         return
     elif desired is None or not desired.live or not _is_own_run(view, desired):
         reason = desired.reason if desired is not None and desired.reason else str(InterruptReason.NODE_FAILED)
@@ -202,7 +202,9 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
     elif str(local.id) in view.ended_early:
         cause = view.ended_early[str(local.id)]
-        yield Revert(local.id, RunStatus.INTERRUPTED if cause == run_reasons.REPLACED else RunStatus.FAILED, cause)
+        yield Revert(
+            local.id, RunStatus.INTERRUPTED if cause == run_reasons.TARGET_REPLACED else RunStatus.FAILED, cause
+        )
     elif view.now - local.started_at >= local.duration_seconds:
         yield Revert(local.id, RunStatus.SUCCEEDED)
     elif desired.status is RunStatus.GRANTED:
@@ -222,7 +224,7 @@ def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) ->
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART))
     elif (
         view.is_halting
-        or (view.replayed and not is_desired)
+        or (view.log_replayed and not is_desired)
         or str(local.id) in view.ended_early
         or view.now - local.started_at >= local.duration_seconds
     ):
@@ -236,7 +238,7 @@ def _reconcile_reverted(view: View, local: LocalRun, desired: Run | None) -> Ite
     report = ReportFinished(local.id, local.status, local.reason, local.effects)
     if desired is not None and desired.live and _is_own_run(view, desired):
         yield report
-    elif local.id in view.state.unreverted:
+    elif local.id in view.state.unreverted_runs:
         yield report  # The revert was reported as failed, and has now succeeded.
     elif (
         desired is not None
@@ -266,13 +268,13 @@ def _reconcile_desired(
 def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]) -> Iterator[Action]:
     """Yield the actions for a live run that is assigned to this node but has no `LocalRun`."""
     run_id = str(run.id)
-    if not view.clean or run_id in view.unfinished:
+    if not view.earlier_faults_reverted or run_id in view.unfinished:
         return
     effects = view.reverted.get(run_id, ())
     if run_id in view.one_shot_injected:
         injected = view.one_shot_injected[run_id]
         status = RunStatus.DONE if injected else RunStatus.FAILED
-        yield ReportFinished(run.id, status, "" if injected else run_reasons.MAY_HAVE_HAPPENED, effects)
+        yield ReportFinished(run.id, status, "" if injected else run_reasons.ONE_SHOT_OUTCOME_UNKNOWN, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
     elif run.status is not RunStatus.GRANTED or run_id in view.reverted:
@@ -283,7 +285,7 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif (
         view.registered is not None
-        and view.ready
+        and view.executor_ready
         and view.lease_seconds_left > limits.MIN_LEASE_TO_INJECT
         and _are_targets_free(view, run)
     ):
@@ -293,7 +295,10 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
 def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:
     if view.registered is None or not view.registered.schedulable or view.is_halting:
         return False
-    if not (view.clean and view.ready) or view.lease_seconds_left <= limits.MIN_LEASE_TO_INJECT:
+    if (
+        not (view.earlier_faults_reverted and view.executor_ready)
+        or view.lease_seconds_left <= limits.MIN_LEASE_TO_INJECT
+    ):
         return False
     task = view.state.tasks.get(run.id.task)
     if task is None or task.status is not TaskStatus.RUNNING or view.node not in task.targets:
@@ -337,7 +342,7 @@ def _is_own_run(view: View, run: Run | None) -> bool:
 
 def _grant_epochs(view: View) -> dict[RunId, int]:
     """Return the lease epoch of each grant. A grant expires for good with the lease under which it was first seen."""
-    if not view.replayed:
+    if not view.log_replayed:
         return dict(view.grant_epochs)
     epoch = view.lease_epoch if view.has_lease and not view.is_halting else EXPIRED_EPOCH
     return {
@@ -348,7 +353,7 @@ def _grant_epochs(view: View) -> dict[RunId, int]:
 
 
 def _offer_times(view: View) -> dict[RunId, float]:
-    if not view.replayed:
+    if not view.log_replayed:
         return {}
     return {
         run_id: view.offered_at.get(run_id, view.now)

@@ -70,7 +70,7 @@ class Registration:
         self._registered.set()
         published = UpdateProxies(node.name, node.incarnation, node.proxies)
         while True:
-            update = replace(published, proxies=self._describe().proxies, called=self.proxy_usage.names)
+            update = replace(published, proxies=self._describe().proxies, recently_used_proxies=self.proxy_usage.names)
             if update != published:
                 result = await self._propose(update)
                 if not result.get("ok"):  # The node has been removed, so its proxies no longer matter.

@@ -29,9 +29,9 @@ class LocalRunPhase(StrEnum):
 
     STARTING = "starting"
     """The run's undo record is being written and its faults are being injected."""
-    ON = "on"
+    ACTIVE = "on"
     REVERTING = "reverting"
-    OFF = "off"
+    REVERTED = "off"
     """No fault of the run is active, and only its end remains to be reported."""
 
 
@@ -71,7 +71,7 @@ class LocalRun:
     @property
     def may_be_active(self) -> bool:
         """Whether any of the run's faults is, or may be, active."""
-        return self.phase is not LocalRunPhase.OFF
+        return self.phase is not LocalRunPhase.REVERTED
 
 
 @dataclass(slots=True)

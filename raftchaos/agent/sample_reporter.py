@@ -84,9 +84,9 @@ class AssertionSampler:
         self._task_by_assertion = {}
         for task in tasks:
             for index, assertion in enumerate(task.orchestration.assertions):
-                if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER):
-                    self._proxy_by_assertion[task.id, index] = assertion.of
-                elif assertion.claim is AssertionKind.ANOMALIES:
+                if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER):
+                    self._proxy_by_assertion[task.id, index] = assertion.subject
+                elif assertion.kind is AssertionKind.ANOMALIES:
                     self._task_by_assertion[task.id, index] = task
         added = {key: proxy for key, proxy in self._proxy_by_assertion.items() if key not in previous}
         if not added:
@@ -221,7 +221,7 @@ class SampleReporter:
         """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
         task_id, _, load_index = key.rpartition("/")
         if (task := self._peer.state.tasks.get(task_id)) is not None:
-            claims = [(assertion.claim, assertion.of) for assertion in task.orchestration.assertions]
+            claims = [(assertion.kind, assertion.subject) for assertion in task.orchestration.assertions]
             assertion_index = claims.index((AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name))
             self._add(
                 task_id,
@@ -294,15 +294,17 @@ class SampleReporter:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
-                senders = assigned_nodes(load.sent_by, task, state.nodes)
-                if self._peer.name in senders and load.sends.ledger is not None:
+                senders = assigned_nodes(load.source_nodes, task, state.nodes)
+                if self._peer.name in senders and load.parameters.ledger is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
                     write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
-                        load.sends, len(senders), read_back_due, read_timeout_seconds(task.orchestration)
+                        load.parameters, len(senders), read_back_due, read_timeout_seconds(task.orchestration)
                     )
                 if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
-                    rate = load.sends.requests_per_second / len(senders)
-                    loads[f"{task_id}/{index}"] = replace(load, sends=replace(load.sends, requests_per_second=rate))
+                    rate = load.parameters.requests_per_second / len(senders)
+                    loads[f"{task_id}/{index}"] = replace(
+                        load, parameters=replace(load.parameters, requests_per_second=rate)
+                    )
         for sample in self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets):
             self._append(sample)
         self._set_probes(probes)
@@ -350,7 +352,7 @@ class SampleReporter:
 
     def _on_ack(self, sender: str, message: SampleAck) -> None:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
-            self._acked_number = max(self._acked_number, min(message.last, self._last_number))
+            self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
 
 

@@ -46,9 +46,9 @@ class Scheduler:
             active = [schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended]
             if self._acting():
                 for schedule in active:
-                    if _was_planned_in_future(schedule, now_ms) or 0 < schedule.next_ms <= now_ms:
+                    if _was_planned_in_future(schedule, now_ms) or 0 < schedule.next_due_ms <= now_ms:
                         await self._fire(schedule)
-            delays_ms = (schedule.next_ms - self._now_ms() for schedule in active if schedule.next_ms)
+            delays_ms = (schedule.next_due_ms - self._now_ms() for schedule in active if schedule.next_due_ms)
             delay_seconds = min(delays_ms, default=_MAX_SLEEP_SECONDS * 1000) / 1000
             timeout = (
                 min(max(delay_seconds, _MIN_SLEEP_SECONDS), _MAX_SLEEP_SECONDS) if active and self._acting() else None
@@ -66,18 +66,18 @@ class Scheduler:
         try:
             next_ms = _next_firing_ms(schedule, now_ms)
             if _was_planned_in_future(schedule, now_ms):
-                await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms))
+                await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms))
                 return
-            last_due_ms = latest_due_ms(schedule.when, schedule.next_ms, now_ms)
+            last_due_ms = latest_due_ms(schedule.timing, schedule.next_due_ms, now_ms)
         # Another peer accepted the schedule, and may support a time zone or syntax that this one lacks.
         except (ValueError, KeyError) as error:
-            if self._logged_unreadable.get(name) != schedule.when:
+            if self._logged_unreadable.get(name) != schedule.timing:
                 message = (
                     "this peer cannot compute when the schedule %s is due (%s); "
                     "the schedule will not fire until another peer leads"
                 )
                 LOGGER.error(message, name, error)
-            self._logged_unreadable[name] = schedule.when
+            self._logged_unreadable[name] = schedule.timing
             return
         late_seconds = (now_ms - last_due_ms) / 1000
         skip_reason = (
@@ -90,14 +90,14 @@ class Scheduler:
             if not skip_reason:
                 orchestration = await self._resolve_pods(schedule.orchestration)
         except ApiServerFailed as error:  # The API server may be restarting, so retry until the deadline.
-            if self._logged_pod_failures.get(name) != schedule.next_ms:
+            if self._logged_pod_failures.get(name) != schedule.next_due_ms:
                 LOGGER.warning("the schedule %s is due, but its pods cannot be listed yet: %s", name, error.message)
-            self._logged_pod_failures[name] = schedule.next_ms
+            self._logged_pod_failures[name] = schedule.next_due_ms
             return
         except RaftchaosError as error:
             skip_reason = error.message
         await self._propose(
-            FireSchedule(self._peer.state.term, name, schedule.next_ms, next_ms, orchestration, skip_reason)
+            FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms, orchestration, skip_reason)
         )
 
     async def _propose(self, command: FireSchedule) -> None:
@@ -115,7 +115,7 @@ def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:
 def _next_firing_ms(schedule: Schedule, now_ms: int) -> int:
     """Return the next firing time that has not started a task yet. The clock may have been set back past one."""
     started = {firing.at_ms for firing in schedule.firings if firing.task}
-    firing_ms = next_due_ms(schedule.when, now_ms, schedule.name)
+    firing_ms = next_due_ms(schedule.timing, now_ms, schedule.name)
     while firing_ms in started:
-        firing_ms = next_due_ms(schedule.when, firing_ms, schedule.name)
+        firing_ms = next_due_ms(schedule.timing, firing_ms, schedule.name)
     return firing_ms

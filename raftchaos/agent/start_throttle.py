@@ -51,8 +51,8 @@ class StartThrottle:
         task = state.tasks.get(run.task)
         if request is None or desired is None or task is None:
             return False
-        if request.refused_ms != desired.asked_ms:
-            request.refused_ms = desired.asked_ms
+        if request.refused_ms != desired.deferred_ms:
+            request.refused_ms = desired.deferred_ms
             request.noticed_at = self._clock.boot()
         if self._clock.boot() - request.noticed_at >= limits.START_REQUEST_INTERVAL:
             return False

@@ -105,7 +105,7 @@ class AdvancedAnalyticsEngine:
         self.failure_counts = dict.fromkeys(FORECAST_FAILURE_REASONS, 0)
         """The number of insights that failed or had to skip a model, by reason."""
 
-    def know_faults(self, faults: Iterable[KnownFault]) -> None:
+    def register_faults(self, faults: Iterable[KnownFault]) -> None:
         """Register active or past faults, so that the anomalies they explain count as expected.
 
         Only the most recent faults are kept.
@@ -140,7 +140,7 @@ class AdvancedAnalyticsEngine:
         """
         if step is None:
             start = self.clamp_start(start, end)
-        return to_readings(self.analytics.series(metric, start, end, step or self.finest_step(start)), start)
+        return to_metric_series(self.analytics.series(metric, start, end, step or self.finest_step(start)), start)
 
     def analyze_trend(self, metric: str, start: float, end: float) -> Trend:
         """Return the trend of a metric from `start` to `end`. See `find_trend` for the method.
@@ -449,7 +449,7 @@ def _validate_timestamp(at: float) -> float:
     return at
 
 
-def to_readings(series: Series, start: float) -> MetricSeries:
+def to_metric_series(series: Series, start: float) -> MetricSeries:
     """Convert a series to its API type, with None for gaps. `start` is used only if the series is empty."""
     values = tuple(value if math.isfinite(value) else None for value in series.values.tolist())
     return MetricSeries(float(series.times[0]) if values else start, series.step, values)

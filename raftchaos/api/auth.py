@@ -60,7 +60,7 @@ def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> 
     if caller.token:
         token = state.access.tokens.get(caller.token)
         return token is not None and token.expires_ms > clock.wall() * 1000
-    return caller.way != CERTIFICATE or caller.name in state.nodes
+    return caller.auth_method != CERTIFICATE or caller.name in state.nodes
 
 
 def check_same_origin(request: web.Request, hosts: Set[str]) -> None:
@@ -194,7 +194,7 @@ class Guard:
             return self._if_valid(Caller(subject.names[0], subject.kind, address, f"{CERTIFICATE}:{subject.id}"))
         for name in subject.names:
             if name in nodes and not peer_mismatch(
-                subject, cluster=cluster, name=name, directory=nodes[name].directory
+                subject, cluster=cluster, name=name, directory=nodes[name].data_directory_id
             ):
                 return Caller(name, Role.ADMIN, address, CERTIFICATE)
         return None
@@ -233,7 +233,7 @@ def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     Operators bypass it, since they could halt the whole cluster anyway. Reads by other peers are queued, because a peer
     reads on behalf of its own callers, who may have sent their request to every peer.
     """
-    return caller.allows(Role.OPERATOR) and not (caller.way == CERTIFICATE and request.method == "GET")
+    return caller.allows(Role.OPERATOR) and not (caller.auth_method == CERTIFICATE and request.method == "GET")
 
 
 _is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)

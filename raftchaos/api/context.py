@@ -44,7 +44,7 @@ class Context:
     """Set when the server stops, so that event streams end."""
 
     @property
-    def write_envelope(self) -> EnvelopeFields:
+    def envelope_after_write(self) -> EnvelopeFields:
         """The metadata for the response to a write: the applied Raft index, which already covers that write."""
         return {"index": self.services.applied_index}
 

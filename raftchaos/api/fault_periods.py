@@ -33,7 +33,7 @@ def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: in
     """
     periods = []
     # Finished tasks are visited from the newest to the oldest.
-    for other_task in [*state.tasks, *reversed(state.finished)]:
+    for other_task in [*state.tasks, *reversed(state.finished_tasks)]:
         view = find_task(state, other_task, now_ms)
         if view.ended_ms and view.ended_ms / 1000 < since:
             break

@@ -33,7 +33,7 @@ class Route:
     """The description of each query parameter, by name."""
     media_type: str = "application/json"
     """The media type of the response."""
-    scraped: bool = False
+    allows_metrics_scrapers: bool = False
     """Whether requests from the networks in `--metrics-allow` need no credentials."""
 
     @property

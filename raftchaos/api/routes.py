@@ -282,7 +282,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/openapi.json", Role.VIEWER, _openapi),
     Route("GET", "/", Role.OPEN, console.index, media_type="text/html"),
     Route("GET", "/console/{file}", Role.OPEN, console.file, media_type=OCTET_STREAM),
-    Route("GET", "/metrics", Role.VIEWER, queries.metrics, media_type="text/plain", scraped=True),
+    Route("GET", "/metrics", Role.VIEWER, queries.metrics, media_type="text/plain", allows_metrics_scrapers=True),
     Route("GET", "/healthz", Role.OPEN, queries.healthz, cluster.HealthCheck),
     Route("GET", "/readyz", Role.OPEN, queries.readyz, cluster.HealthCheck),
 )

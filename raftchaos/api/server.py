@@ -85,7 +85,9 @@ class ApiServer:
             context.services, context.clock, self._auth_failures, self._fair_queue, policy, listener.mark_authenticated
         )
         for route in ROUTES:
-            handler = guard.protect(route.role, partial(route.handler, self._context), scraped=route.scraped)
+            handler = guard.protect(
+                route.role, partial(route.handler, self._context), scraped=route.allows_metrics_scrapers
+            )
             # aiohttp's default pattern excludes braces, but a metric's labels are written in them.
             listener.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
         return listener

@@ -54,9 +54,9 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
     """Return the view of a task, with its steps and runs. Raise NotFound for an unknown id."""
     if task in state.tasks:
         return _unfinished_view(state.tasks[task], state.runs_of(task), now_ms)
-    if task in state.finished:
-        return _summary_view(decode_summary(state.finished[task]), now_ms)
-    similar_id = closest_match(task, [*state.tasks, *reversed(state.finished)])
+    if task in state.finished_tasks:
+        return _summary_view(decode_summary(state.finished_tasks[task]), now_ms)
+    similar_id = closest_match(task, [*state.tasks, *reversed(state.finished_tasks)])
     hint = DidYouMean(task, (similar_id,)) if similar_id else InspectWith("raftchaos task list", "the tasks")
     raise NotFound(f"there is no task {task[:100]!r}", hint=hint)
 
@@ -68,7 +68,7 @@ def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, n
     task = submission.task
     conclusion = Conclusion(summary.status, summary.verdict, summary.explanation)
     progress = Progress(task, list(submission.runs))
-    view = _summary_view(full_summary(progress, conclusion, summary.judged, summary.ended_ms), now_ms)
+    view = _summary_view(full_summary(progress, conclusion, summary.evaluation, summary.ended_ms), now_ms)
     steps = zip(_unfinished_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
     return replace(
         view,
@@ -107,7 +107,7 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
 
 def _ordered_task_ids(state: ClusterState) -> list[str]:
     unfinished = sorted(state.tasks.values(), key=lambda task: (-task.submitted_ms, task.id))
-    return [*(task.id for task in unfinished), *reversed(state.finished)]
+    return [*(task.id for task in unfinished), *reversed(state.finished_tasks)]
 
 
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
@@ -116,7 +116,7 @@ def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Itera
         yield (
             _unfinished_row(unfinished, task_runs, now_ms)
             if unfinished
-            else _summary_row(decode_summary(state.finished[task]))
+            else _summary_row(decode_summary(state.finished_tasks[task]))
         )
 
 
@@ -142,7 +142,7 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         for index, step in enumerate(task.orchestration.steps)
     ]
     view = TaskView(**asdict(_unfinished_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
-    return _with_exploration(view, task.orchestration.explore, task.searched.findings)
+    return _with_exploration(view, task.orchestration.explore, task.exploration_progress.findings)
 
 
 def _with_exploration(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
@@ -194,7 +194,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
 def _summary_row(task: FinishedTask) -> TaskRow:
     started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
-    steps_omitted = "steps" in task.shed  # Without all steps, their count is unknown.
+    steps_omitted = "steps" in task.omitted_details  # Without all steps, their count is unknown.
     return TaskRow(
         id=task.id,
         name=task.name,
@@ -208,7 +208,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         reasons=tuple(map(reason_view, task.explanation.reasons)),
         targets=tuple(task.nodes),
         max_nodes=task.max_nodes,
-        disarmed=task.disarmed,
+        disarmed=task.disabled_safeguards,
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
         recovering_ms=task.recovering_ms,
@@ -221,10 +221,10 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         nodes={name: NodeOutcome(**asdict(node)) for name, node in task.nodes.items()},
         outcomes=task.outcomes,
         nodes_omitted=task.nodes_omitted,
-        service=_service_outcome(task.judged),
-        shed=task.shed,
+        service=_service_outcome(task.evaluation),
+        shed=task.omitted_details,
         approved_by=task.approved_by,
-        broke_in=_breach_point(task.judged),
+        broke_in=_breach_point(task.evaluation),
     )
 
 
@@ -235,23 +235,21 @@ def reason_view(reason: AnyReason) -> ReasonView:
 
 def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     return ServiceOutcome(
-        clients=describe(evaluation.clients),
+        clients=describe(evaluation.client_summary),
         recovered_ms=evaluation.recovered_ms,
-        broken=describe(evaluation.broken),
-        unknown=describe(evaluation.unknown),
+        broken=describe(evaluation.recovery_failure),
+        unknown=describe(evaluation.inconclusive_reason),
         probes=convert(evaluation.probes, tuple[ProbeOutcome, ...], from_attributes=True),
         assertions=tuple(
-            AssertionOutcome(
-                result.name, result.held, describe(result.reason), result.claim, reason_view(result.reason)
-            )
+            AssertionOutcome(result.name, result.held, describe(result.reason), result.kind, reason_view(result.reason))
             for result in evaluation.assertions
         ),
-        survived=describe(evaluation.survived),
+        survived=describe(evaluation.fault_summary),
     )
 
 
 def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
-    return convert(evaluation.broke_in, BreachPoint | None, from_attributes=True)
+    return convert(evaluation.breach, BreachPoint | None, from_attributes=True)
 
 
 def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
@@ -262,7 +260,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         description=task.orchestration.description,
         mode=task.orchestration.mode,
         status=task.status,
-        final=task.final,
+        final=task.final_status,
         verdict=None,
         reason=describe_explanation(task.explanation),
         reason_category=task.explanation.category,
@@ -272,7 +270,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         disarmed=tuple(task.orchestration.disarmed_safety_nets),
         submitted_ms=task.submitted_ms,
         started_ms=task.started_ms,
-        recovering_ms=task.recovering_ms,
+        recovering_ms=task.recovering_since_ms,
         ended_ms=0,
         deadline_ms=task.deadline_ms,
         step_count=len(task.orchestration.steps),
@@ -280,7 +278,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,
-        broke_in=_breach_point(task.judged),
+        broke_in=_breach_point(task.evaluation),
     )
 
 

@@ -77,7 +77,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         faulty=tuple(nodes_with_faults),
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),
-        tasks_finished=len(state.finished),
+        tasks_finished=len(state.finished_tasks),
         notices=NoticeCounts(len(state.notices), state.notices_dropped),
         active_faults=tuple(services.active_faults()),
         commit_index=replica.commit_index,
@@ -189,9 +189,16 @@ def _node_view(
 
 def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -> ProxyView:
     """Return the view of one of the node's proxies, with its counters."""
-    details = proxy.certificate, proxy.own_certificate, proxy.cluster, proxy.part_of, proxy.problems
+    details = proxy.certificate, proxy.generated_certificate, proxy.cluster_ports, proxy.bootstrap_proxy, proxy.problems
     return ProxyView(
-        node, proxy.name, proxy.listen, proxy.upstream, proxy.stats, *details, bool(proxy.called), **envelope_fields
+        node,
+        proxy.name,
+        proxy.listen,
+        proxy.upstream,
+        proxy.stats,
+        *details,
+        bool(proxy.toxiproxy_name),
+        **envelope_fields,
     )
 
 

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct, field
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API, INSECURE, parse_peers
+from raftchaos.address import DEFAULT_API, HTTP_PREFIX, parse_peers
 from raftchaos.blocking_http import EmptyResponseError
 from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError
 from raftchaos.client.http import NOT_A_PEER_HINT, ConnectError, ConnectionPool, IncompleteResponseError
@@ -86,7 +86,7 @@ class Transport:
 
     def __init__(self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None) -> None:
         address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
-        if credentials is None and any(address_list.startswith(INSECURE) for address_list in address_lists):
+        if credentials is None and any(address_list.startswith(HTTP_PREFIX) for address_list in address_lists):
             credentials = Credentials(insecure=True)
         self.peers = [peer for address_list in address_lists for peer in parse_peers(address_list)] or [DEFAULT_API]
         self.timeout = timeout

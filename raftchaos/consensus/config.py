@@ -65,12 +65,12 @@ class PeerTls(Protocol):
     def client(self) -> ssl.SSLContext:
         """The context for outgoing connections."""
 
-    def misnamed(
+    def identity_mismatch(
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
         """Return why a verified certificate does not belong to the given peer, or None if it does."""
 
-    def revoked(self, directory: str) -> bool:
+    def is_revoked(self, directory: str) -> bool:
         """Return whether the peer with this data directory id was removed from the cluster."""
 
     def explain(self, error: BaseException) -> str | None:

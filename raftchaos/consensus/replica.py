@@ -246,9 +246,9 @@ class Replica:
         """Return how many committed entries each other member lacks, or nothing unless this peer leads."""
         return {} if self.stopped.is_set() else status.replication_lag(self.node)
 
-    def figures(self) -> ReplicaMetrics:
+    def replica_metrics(self) -> ReplicaMetrics:
         """Return the values that are exported as Raft metrics."""
-        return status.log_figures(self.node)
+        return status.replica_metrics(self.node)
 
     def _no_quorum(self, consequence: str) -> NoQuorum:
         current = self.status()

@@ -49,7 +49,7 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
     return Quorum(voters, reachable, has_quorum=missing == 0, missing=missing, recovering=recovering)
 
 
-def log_figures(node: RaftNode) -> ReplicaMetrics:
+def replica_metrics(node: RaftNode) -> ReplicaMetrics:
     """Return the values that are exported as Raft metrics."""
     state = node.state
     commit_index = max(state.library.commit_index, node.follower.leader_commit_index)
@@ -87,6 +87,6 @@ def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> b
         for name, refusal in refused_by.items()
         if name in other_voters
         and refusal.reason == NOT_A_MEMBER
-        and refusal.configuration >= node.state.configuration.index
+        and refusal.configuration_index >= node.state.configuration.index
     ]
     return 2 * len(refusals) > len(other_voters)

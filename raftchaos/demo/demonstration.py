@@ -98,7 +98,7 @@ class Demonstration:
         self._on_task_update = on_task_update
         self._latest_view: TaskView | None = None
         self._view_changed = asyncio.Event()
-        self.family = ""
+        self.process_marker = ""
         """The marker that all the demo's processes carry, so that they can be killed without an event loop."""
 
     async def run(self) -> DemoOutcome:
@@ -110,7 +110,7 @@ class Demonstration:
         started_at = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="raftchaos-demo-", ignore_cleanup_errors=True) as directory:
             processes = DemoProcesses(Path(directory))
-            self.family = processes.family
+            self.process_marker = processes.process_marker
             try:
                 first_task, task, failover, leftover_faults = await self._run_experiments(processes)
             except BaseExceptionGroup as group:
@@ -120,7 +120,7 @@ class Demonstration:
                 leftover_processes = await processes.stop_all()
         leftover_processes += [
             f"process {process.pid} still runs"
-            for process in await asyncio.to_thread(local_peer.find_marked, processes.family)
+            for process in await asyncio.to_thread(local_peer.find_marked, processes.process_marker)
         ]
         verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
         problems = [

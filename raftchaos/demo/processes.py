@@ -22,7 +22,7 @@ class DemoProcesses:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.family = local_peer.new_mark()
+        self.process_marker = local_peer.new_mark()
         """The marker that all these processes and their descendants carry, so that leftovers can be found."""
         self.peers: dict[str, PeerProcess] = {}
         self.proxy_addresses: dict[str, str] = {}
@@ -33,7 +33,7 @@ class DemoProcesses:
         self._children: list[LoggedProcess] = []
 
     def _add_child(self, name: str, *arguments: str) -> LoggedProcess:
-        child = LoggedProcess(name, arguments, self.directory / f"{name}.log", family=self.family)
+        child = LoggedProcess(name, arguments, self.directory / f"{name}.log", family=self.process_marker)
         self._children.append(child)
         return child
 
@@ -41,7 +41,9 @@ class DemoProcesses:
         """Start the peers, wait until all are ready, and return a client for the cluster."""
         seed_peer: PeerProcess | None = None
         for name in PEER_NAMES:
-            peer = PeerProcess(name, self.directory, join=seed_peer.listen if seed_peer else None, family=self.family)
+            peer = PeerProcess(
+                name, self.directory, join=seed_peer.listen if seed_peer else None, family=self.process_marker
+            )
             self.peers[name] = peer
             self._children.append(peer)
             await peer.start()
@@ -94,7 +96,7 @@ class DemoProcesses:
         leftovers: list[str] = []
         for child in reversed(self._children):
             leftovers += [f"{child.name}: process {pid}" for pid in await child.stop()]
-        leftovers.extend(f"process {pid}" for pid in await local_peer.terminate_marked(self.family))
+        leftovers.extend(f"process {pid}" for pid in await local_peer.terminate_marked(self.process_marker))
         return leftovers
 
 

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector, web
 
-from raftchaos.address import HTTPS, INSECURE
+from raftchaos.address import HTTP_PREFIX, HTTPS_PREFIX
 from raftchaos.files import write_atomically
 from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import create_server_certificate
@@ -145,7 +145,7 @@ async def _call_dependency(request: web.Request, addresses: Iterable[str], path:
     status = 502
     for address in addresses:
         try:
-            url = f"{address if HTTPS in address else INSECURE + address}/{path}"
+            url = f"{address if HTTPS_PREFIX in address else HTTP_PREFIX + address}/{path}"
             async with request.app[SESSION].get(url, params={"item": item}, headers=propagated_headers) as response:
                 if response.status == 200:
                     return 200, await response.json()

@@ -66,7 +66,7 @@ class Host:
     """
     mitm_proxies: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
-    clusters: Callable[[], Mapping[str, tuple[str, ...]]] = dict
+    upstream_cluster_proxies: Callable[[], Mapping[str, tuple[str, ...]]] = dict
     """Returns, for each proxy whose upstream is a cluster of servers, the proxies in front of those servers."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
@@ -81,7 +81,7 @@ class Host:
     """
 
     @property
-    def owner(self) -> str:
+    def owner_id(self) -> str:
         """An ID of this peer, which tells its rules, cgroups and marks apart from those of other local peers."""
         return directory_id(self.data_dir)
 

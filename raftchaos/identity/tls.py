@@ -118,7 +118,7 @@ class PeerTlsContexts:
     def __init__(
         self, authorities: bytes, chain: Path, key: Path | None = None, *, wall: Callable[[], float] = time.time
     ) -> None:
-        self.revoked: Callable[[str], bool] = lambda directory: False
+        self.is_revoked: Callable[[str], bool] = lambda directory: False
         """A predicate that says whether the peer with a given data directory was removed."""
         self._files = (chain, key)
         self._wall_clock = wall
@@ -144,7 +144,7 @@ class PeerTlsContexts:
         _ignore_dates(context)
         return context
 
-    def misnamed(
+    def identity_mismatch(
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
         """Return why the holder of a verified certificate may not act as the given peer, or None if it may."""

@@ -72,7 +72,7 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
     inferred when this object is destroyed while the handshake waits for the client's reply to the certificate.
     """
 
-    distrusted: Callable[[], None]
+    on_rejected: Callable[[], None]
     """The callback for a client that rejects the certificate.
 
     A client that pins certificates disconnects silently after the handshake. In that case, the owner of the connection
@@ -94,7 +94,7 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
 
     def __del__(self) -> None:
         if self._read_waits > 1:
-            self.distrusted()
+            self.on_rejected()
 
 
 def _record_server_name(connection: ssl.SSLObject, host: str | None, _: ssl.SSLContext) -> None:

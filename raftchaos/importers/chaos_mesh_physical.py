@@ -20,7 +20,7 @@ from raftchaos.importers.units import parse_seconds, parse_tc_rate, tidy_number
 def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedFault], dict[str, Any]]:
     """Return the faults of a PhysicalMachineChaos, and the fields that select its nodes."""
     action = spec.text("action")
-    spec.ignore(IgnoredField.MESH_MACHINE)
+    spec.ignore(IgnoredField.CHAOS_MESH_INTERNALS)
     placement = _take_node_placement(spec)
     settings = spec.child(action)
     if action not in _ACTION_TRANSLATORS:
@@ -28,7 +28,7 @@ def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedF
         nearest = _ALTERNATIVES.get(action) or _ALTERNATIVES.get(family, "partition, which cuts a machine off")
         settings.report_lost(f"{action} has no equivalent; the nearest is {nearest}")
         return [], placement
-    settings.ignore(IgnoredField.MESH_MACHINE)
+    settings.ignore(IgnoredField.CHAOS_MESH_INTERNALS)
     return _ACTION_TRANSLATORS[action](settings), placement
 
 
@@ -75,7 +75,7 @@ def take_rate(limit: SourceNode) -> float:
 
 def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
     """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the limit."""
-    memory.ignore(IgnoredField.MESH_MEMORY)
+    memory.ignore(IgnoredField.MEMORY_WORKERS)
     if "size" in memory and not str(memory.peek("size")).endswith("%"):
         return {"bytes": memory.size("size") or 0}
     return {"percent": memory.number("size") or 100}

@@ -159,7 +159,7 @@ class _WorkflowWalker:
         An experiment has one steady state for all its faults, so a check that expects a different response to the same
         request as an earlier check is reported as lost.
         """
-        template.ignore(IgnoredField.AFTER_FAILURE)
+        template.ignore(IgnoredField.FAILURE_POLICY)
         probe = chaos_mesh.translate_status_check(template.child("statusCheck"), name)
         if probe is None:
             return 0

@@ -20,18 +20,18 @@ class IgnoredField(Enum):
     LABEL = "only a name", "name"
     RESOURCE = "bookkeeping by Kubernetes or the original tool", "apiVersion status"
     METADATA = "bookkeeping by Kubernetes or the original tool", ALL_REMAINING
-    AFTER_FAILURE = (
+    FAILURE_POLICY = (
         "only controls whether a failed experiment continues; the verdict is the same",
         "stopOnFailure abortWithStatusCheck",
     )
-    VARIABLE = "no field refers to this variable", ALL_REMAINING
+    UNUSED_VARIABLE = "no field refers to this variable", ALL_REMAINING
     HISTORY = (
         "a history or reporting setting of the original tool",
         "historyLimit recordsHistoryLimit enableReporting enable_reporting",
     )
 
-    MESH_MACHINE = "an implementation detail of Chaos Mesh", "uid fill-by-fallocate"
-    MESH_MEMORY = "the total size does not depend on the number of workers", "workers"
+    CHAOS_MESH_INTERNALS = "an implementation detail of Chaos Mesh", "uid fill-by-fallocate"
+    MEMORY_WORKERS = "the total size does not depend on the number of workers", "workers"
 
     TOXIPROXY = "information about toxiproxy itself", "version Logger"
 

@@ -207,7 +207,7 @@ def _substitute_variables(spec: SourceNode) -> None:
         return str(values.get(match[1], match[0]))
 
     spec.map_strings(lambda text: _VARIABLE_PATTERN.sub(substitute, text))
-    variables.ignore(IgnoredField.VARIABLE)
+    variables.ignore(IgnoredField.UNUSED_VARIABLE)
 
 
 def _add_hooks(experiment: ExperimentBuilder, spec: SourceNode) -> None:

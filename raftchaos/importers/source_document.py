@@ -58,7 +58,7 @@ class Remarks:
 
     lost: dict[Remark, None] = field(default_factory=dict)
     """Fields that could not be carried over."""
-    decided: dict[Remark, None] = field(default_factory=dict)
+    approximated: dict[Remark, None] = field(default_factory=dict)
     """Fields that were approximated, and that the user should check."""
     ignored: dict[Remark, None] = field(default_factory=dict)
     """Fields that do not affect the experiment."""
@@ -90,7 +90,7 @@ class DocumentContext:
 
     def report_decided(self, path: Path, text: str) -> None:
         """Record that the value at `path` was approximated, so that the user can check the result."""
-        self.remarks.decided.setdefault(self._make_remark(path, text))
+        self.remarks.approximated.setdefault(self._make_remark(path, text))
 
     def report_ignored(self, path: Path, text: str) -> None:
         """Record that the value at `path` does not affect the experiment."""

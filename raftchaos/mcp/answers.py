@@ -27,7 +27,7 @@ class FaultSummary:
     """The reason why the peer's machine cannot inject this fault, or empty if it can."""
 
     @classmethod
-    def of(cls, view: FaultTypeView) -> FaultSummary:
+    def from_view(cls, view: FaultTypeView) -> FaultSummary:
         return cls(view.type, view.summary, view.why_not)
 
 
@@ -78,7 +78,7 @@ class Node:
     """The reasons why the node is unhealthy."""
 
     @classmethod
-    def of(cls, view: NodeView) -> Node:
+    def from_view(cls, view: NodeView) -> Node:
         return cls(
             name=view.name,
             status=view.status,
@@ -134,7 +134,7 @@ class Step:
     """Details that the nodes add to the plan, such as how much of which disk they would fill."""
 
     @classmethod
-    def of(cls, step: PlannedStep) -> Step:
+    def from_view(cls, step: PlannedStep) -> Step:
         return cls(
             name=step.name,
             seconds=step.duration_seconds,
@@ -162,7 +162,7 @@ class Preview:
     """The requests that the experiment would send."""
 
     @classmethod
-    def of(cls, preview: PreviewAnswer) -> Preview:
+    def from_view(cls, preview: PreviewAnswer) -> Preview:
         return cls(
             accepted=preview.accepted,
             nodes_asked=preview.asked,
@@ -170,7 +170,7 @@ class Preview:
                 f"{refusal.error} ({refusal.hint})" if refusal.hint else refusal.error for refusal in preview.refusals
             ],
             ends_within_seconds=preview.deadline_seconds,
-            steps=[Step.of(step) for step in preview.steps],
+            steps=[Step.from_view(step) for step in preview.steps],
             load=[f"{load.target}: {load.requests_per_second:g} requests per second" for load in preview.load],
         )
 
@@ -191,7 +191,7 @@ class Task:
     """The findings of an exploration so far, one per line. Task lists leave this empty."""
 
     @classmethod
-    def of(cls, view: TaskRow | TaskView) -> Task:
+    def from_view(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL_TASK_STATUSES
         explanation = explain_verdict(view) if ended else explain_task(view)
         search = summarize_search(view) if isinstance(view, TaskView) else None

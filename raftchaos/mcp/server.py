@@ -104,15 +104,15 @@ class Tools:
         status = await self._client.status()
         tasks = (await self._client.tasks(limit=_STATUS_TASK_LIMIT)).tasks
         halts = [halt.reason for halt in status.halts]
-        return Status(status.leader, list(status.unsafe), halts, [Task.of(task) for task in tasks])
+        return Status(status.leader, list(status.unsafe), halts, [Task.from_view(task) for task in tasks])
 
     async def list_nodes(self) -> list[Node]:
         """List the nodes that experiments can target, with their labels and proxies."""
-        return [Node.of(node) for node in await self._client.nodes()]
+        return [Node.from_view(node) for node in await self._client.nodes()]
 
     async def list_faults(self) -> list[FaultSummary]:
         """List the fault types that the cluster supports."""
-        return [FaultSummary.of(fault) for fault in await self._client.faults()]
+        return [FaultSummary.from_view(fault) for fault in await self._client.faults()]
 
     async def explain_fault(
         self, type: Annotated[str, Field(description="a fault type from list_faults")]
@@ -131,13 +131,13 @@ class Tools:
 
     async def list_scenarios(self) -> list[Scenario]:
         """List the built-in experiments, such as zone-outage, each with the question that it answers."""
-        return [Scenario(name, question) for name, question in scenarios.questions().items()]
+        return [Scenario(name, question) for name, question in scenarios.descriptions().items()]
 
     async def show_scenario(
         self, name: Annotated[str, Field(description="a scenario name from list_scenarios")]
     ) -> str:
         """Return a built-in experiment as commented YAML, with variables for adapting it."""
-        text = scenarios.text(name)
+        text = scenarios.read_yaml(name)
         if text is None:
             raise NotFound(f"there is no scenario {name!r}", hint="list_scenarios lists all scenarios")
         return text
@@ -155,7 +155,7 @@ class Tools:
     async def preview(self, experiment: Experiment, variables: Variables | None = None) -> Preview:
         """Show what an experiment would do, on which nodes, and whether it would be accepted. Changes nothing."""
         document, scenario_documents = _load_experiment(experiment, variables)
-        return Preview.of(await self._client.preview(document, scenarios=scenario_documents))
+        return Preview.from_view(await self._client.preview(document, scenarios=scenario_documents))
 
     async def run(self, experiment: Experiment, variables: Variables | None = None) -> Task:
         """Submit an experiment: it breaks real things now. Returns its task, which `watch` follows."""
@@ -164,7 +164,7 @@ class Tools:
             raise UsageError(
                 "the experiment has a schedule, so it does not run now", hint="leave out `schedule` to run it once"
             )
-        return Task.of(await self._client.submit(document, scenarios=scenario_documents))
+        return Task.from_view(await self._client.submit(document, scenarios=scenario_documents))
 
     async def watch(
         self,
@@ -177,9 +177,9 @@ class Tools:
         while True:
             timeout = min(seconds - waited, _PROGRESS_INTERVAL_SECONDS)
             try:
-                return Task.of(await self._client.wait(task, timeout=timeout))
+                return Task.from_view(await self._client.wait(task, timeout=timeout))
             except TimeoutError:
-                current_task = Task.of(await self._client.task(task))
+                current_task = Task.from_view(await self._client.task(task))
                 waited = waited + timeout
             if waited >= seconds:
                 return current_task
@@ -193,7 +193,7 @@ class Tools:
 
     async def cancel(self, task: TaskId, reason: Reason) -> Task:
         """Revert the faults of a task and end it."""
-        return Task.of(await self._client.cancel(task, reason=reason))
+        return Task.from_view(await self._client.cancel(task, reason=reason))
 
     async def halt(self, reason: Reason) -> Halted:
         """Revert all faults in the cluster at once, and block new ones until a person resumes it."""

@@ -23,7 +23,7 @@ from raftchaos.model.state.statuses import (
 
 _RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.STEADY_STATE: "the service failed",
-    InterruptReason.NOT_WELL: "the service was not healthy before the first fault, so none was injected",
+    InterruptReason.UNHEALTHY_BASELINE: "the service was not healthy before the first fault, so none was injected",
     InterruptReason.UNKNOWN: "it is unknown whether the service is healthy",
     InterruptReason.BROKE: "the service did not survive the fault",
     InterruptReason.LEASE: "the node could not reach a majority, so its faults were reverted automatically",
@@ -35,7 +35,7 @@ _RUN_REASON_TEXTS: Final[dict[str, str]] = {
 }
 CATEGORY_HEADINGS: Final = {
     ReasonCategory.STEADY_STATE: _RUN_REASON_TEXTS[InterruptReason.STEADY_STATE],
-    ReasonCategory.NOT_WELL: _RUN_REASON_TEXTS[InterruptReason.NOT_WELL],
+    ReasonCategory.UNHEALTHY_BASELINE: _RUN_REASON_TEXTS[InterruptReason.UNHEALTHY_BASELINE],
     ReasonCategory.UNKNOWN: _RUN_REASON_TEXTS[InterruptReason.UNKNOWN],
     ReasonCategory.ASSERTION: "an assertion does not hold",
     ReasonCategory.UNDECIDED: "it is unknown whether an assertion holds",

@@ -38,8 +38,8 @@ def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[
 def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
     """Return an experiment with the secrets of all its parts, and the values of all variables, redacted."""
     probes = map(_redact_probe, experiment.steady_state)
-    hooks = tuple(replace(hook, asks=_redact_probe(hook.asks)) for hook in experiment.hooks)
-    loads = (replace(load, sends=redact_load(load.sends)) for load in experiment.load)
+    hooks = tuple(replace(hook, action=_redact_probe(hook.action)) for hook in experiment.hooks)
+    loads = (replace(load, parameters=redact_load(load.parameters)) for load in experiment.load)
     steps = tuple(map(_redact_step, experiment.steps))
     variables = dict.fromkeys(experiment.variables, HIDDEN)
     experiment = replace(experiment, explore=experiment.explore and redact_exploration(experiment.explore))

@@ -82,7 +82,7 @@ class NoticeDispatcher:
     def _pending_notices(self) -> list[Notice]:
         """Return the notices that the state lists as pending for this receiver, oldest first."""
         name = self._notifier.name
-        return [notice for notice in self._state().notices.values() if name in notice.waiting]
+        return [notice for notice in self._state().notices.values() if name in notice.pending_receivers]
 
     def _next_notice(self) -> Notice | None:
         """Return the next notice in round-robin order, so that a failing one does not block the others."""

@@ -26,7 +26,7 @@ def global_notice_id(cluster: str, notice: Notice) -> str:
 def describe_notice(notice: Notice) -> str:
     """Return a one-sentence description of a notice."""
     reason_suffix = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
-    actor_suffix = f" by {notice.by}" if notice.by else ""
+    actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
     if notice.kind == NoticeKind.HALTED:
@@ -49,7 +49,7 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "verdict": notice.verdict,
         "reason": notice.reason,
         "reasonCodes": notice.reason_codes,
-        "by": notice.by,
+        "by": notice.caller_name,
     }
     return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")
 

@@ -74,7 +74,7 @@ class Dependency:
     """Whether the service itself is connected to the server."""
 
 
-def sockets() -> list[Socket]:
+def list_tcp_sockets() -> list[Socket]:
     """Return the TCP sockets in this process's network namespace, as far as the kernel reveals them."""
     unique_sockets: dict[Socket, None] = {}
     with contextlib.suppress(OSError, psutil.Error):
@@ -108,7 +108,9 @@ def service_at(host: str, port: int) -> str:
     """
     if port in SERVICES_BY_PORT or not _is_local_host(host):
         return SERVICES_BY_PORT.get(port, "")
-    listening = [tcp_socket for tcp_socket in sockets() if tcp_socket.remote is None and tcp_socket.local[1] == port]
+    listening = [
+        tcp_socket for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None and tcp_socket.local[1] == port
+    ]
     return next(filter(None, map(service_for_program, find_socket_owners(listening, 0).names.values())), "")
 
 

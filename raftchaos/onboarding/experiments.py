@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import ValidationError, convert
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, format_address, parse_address, parse_port_range, parse_service
+from raftchaos.address import HTTPS_PREFIX, format_address, parse_address, parse_port_range, parse_service
 from raftchaos.errors import UsageError
 from raftchaos.model.schema.names import is_name
 from raftchaos.model.schema.values import StatusPattern
@@ -115,7 +115,7 @@ def parse_dependency(text: str) -> tuple[str, str]:
     if not is_name(name) or len(name) > _MAX_DEPENDENCY_NAME_LENGTH:
         rule = f"at most {_MAX_DEPENDENCY_NAME_LENGTH} lower-case letters, digits and inner hyphens"
         raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
-    scheme = HTTPS if https else ""
+    scheme = HTTPS_PREFIX if https else ""
     return name, scheme + format_address(host, port)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlsplit
 
-from raftchaos.address import INSECURE, parse_service
+from raftchaos.address import HTTP_PREFIX, parse_service
 from raftchaos.onboarding.dependencies import SERVICES_BY_PORT
 from raftchaos.onboarding.experiments import HealthCriteria, Json, PlannedProxy
 from raftchaos.onboarding.service import Service
@@ -20,7 +20,7 @@ _DEADLINE_SECONDS: Final = 300
 
 def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
     """Return why a service with these dependency addresses cannot be explored, or "" if it can."""
-    if not service.url.startswith(INSECURE):
+    if not service.url.startswith(HTTP_PREFIX):
         return f"needs a service at an http:// URL, found {service}"
     if len({address for address in dependencies if _may_speak_http(address)}) < 2:
         return "needs at least two dependencies that speak HTTP or gRPC"

@@ -12,7 +12,7 @@ from raftchaos.address import DEFAULT_API, format_address, parse_address
 from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path
-from raftchaos.onboarding.dependencies import sockets
+from raftchaos.onboarding.dependencies import list_tcp_sockets
 from raftchaos.onboarding.experiments import PlannedProxy, plan_proxies
 from raftchaos.onboarding.preflight import check_disk
 from raftchaos.onboarding.service import Service, container_address, local_address_for, process_command_lines
@@ -68,7 +68,7 @@ def plan_peer(
         for proxy in existing_entries
     ]
     container = container_address(service.port, process_command_lines()) if service.is_local else ""
-    busy_ports = {tcp_socket.local[1] for tcp_socket in sockets() if tcp_socket.remote is None}
+    busy_ports = {tcp_socket.local[1] for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None}
     dependency_proxies = plan_proxies(
         dependencies, local_address_for(container or service.host, service.port), busy_ports, existing_proxies, clusters
     )

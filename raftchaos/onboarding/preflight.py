@@ -22,7 +22,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.runtime import capabilities
 from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.onboarding.dependencies import find_socket_owners, sockets
+from raftchaos.onboarding.dependencies import find_socket_owners, list_tcp_sockets
 from raftchaos.subprocesses import sandbox
 
 CheckState = Literal["ok", "limited", "failed"]
@@ -101,7 +101,7 @@ def check_disk(data_dir: Path) -> Check:
 def _check_ports(settings: PeerSettings) -> Check:
     addresses = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
-    listeners = [listener for listener in sockets() if listener.remote is None]
+    listeners = [listener for listener in list_tcp_sockets() if listener.remote is None]
     names = find_socket_owners(listeners, 0).names
     owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
     ports = {address: parse_address(address, any_port=True)[1] for address in addresses}

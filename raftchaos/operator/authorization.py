@@ -45,14 +45,14 @@ _UNKNOWN_USER_MESSAGE: Final = (
 class AppliedByRecord(Record, frozen=True):
     """The content of the applied-by annotation. The field names are its JSON keys."""
 
-    who: Impersonation
+    user: Impersonation
     """The user who last changed the spec."""
-    spaces: Annotated[tuple[str, ...], Meta(min_length=1)]
+    namespaces: Annotated[tuple[str, ...], Meta(min_length=1)]
     """The namespaces that the experiment affects. An empty string stands for all namespaces."""
-    scenarios: str
+    scenarios_hash: str
     """A hash of the scenarios that the steps name, because changing a scenario changes the experiment."""
     at_ms: Count
-    resource: str
+    resource_uid: str
     """The UID of the resource, or an empty string if it did not have one yet."""
 
 
@@ -106,8 +106,8 @@ def verify_applied_by(manifest: Json, key: str) -> AppliedByRecord | None:
         record = from_plain(fields, AppliedByRecord)
         metadata = manifest["metadata"]
         created_ms = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() * 1000
-        made_at_creation = not record.resource and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
-        return record if made_at_creation or record.resource == metadata["uid"] else None
+        made_at_creation = not record.resource_uid and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
+        return record if made_at_creation or record.resource_uid == metadata["uid"] else None
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
 
@@ -155,9 +155,9 @@ class ExperimentAuthorizer:
         if self._get_key is None:
             return Impersonation(spared=self._protected_namespaces)
         record = verify_applied_by(manifest, self._get_key())
-        if record is not None and record.scenarios == hash_scenarios(scenarios):
-            await self.check_namespaces(record.who, manifest["metadata"]["namespace"], record.spaces)
-            return replace(record.who, spared=self._protected_namespaces)
+        if record is not None and record.scenarios_hash == hash_scenarios(scenarios):
+            await self.check_namespaces(record.user, manifest["metadata"]["namespace"], record.namespaces)
+            return replace(record.user, spared=self._protected_namespaces)
         name = manifest["metadata"]["name"]
         namespace = manifest["metadata"]["namespace"]
         await self.check_namespaces(
@@ -169,7 +169,7 @@ class ExperimentAuthorizer:
         """Raise Refused if the user who applied a resource has lost a required right. May raise ApiServerFailed."""
         record = verify_applied_by(manifest, self._get_key()) if self._get_key is not None else None
         if record is not None:
-            await self.check_namespaces(record.who, manifest["metadata"]["namespace"], record.spaces)
+            await self.check_namespaces(record.user, manifest["metadata"]["namespace"], record.namespaces)
 
     async def check_namespaces(
         self, user: Impersonation | None, own_namespace: str, target_namespaces: Collection[str]

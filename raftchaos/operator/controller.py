@@ -57,7 +57,9 @@ _MAX_CONCURRENT_RECONCILIATIONS: Final = 16
 _HTTP_CONFLICT: Final = 409
 _HTTP_NOT_FOUND: Final = 404
 
-_OFFLINE_ACTIONS: Final = frozenset({ReconcileAction.REJECT_COPY, ReconcileAction.REJECT_OLD, ReconcileAction.RELEASE})
+_OFFLINE_ACTIONS: Final = frozenset(
+    {ReconcileAction.REJECT_COPY, ReconcileAction.REJECT_OLD, ReconcileAction.REMOVE_FINALIZER}
+)
 """The actions that do not need the cluster."""
 _WARNING_PHASES: Final = frozenset(
     {
@@ -101,7 +103,7 @@ class ExperimentController:
         self._metrics = metrics
         self._is_leader = is_leader
         self._policy = policy or OperatorPolicy()
-        self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected)
+        self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected_namespaces)
         self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
         self._deferred_until: dict[tuple[str, str], float] = {}
         """The time until which each resource is skipped. The key is its version, so any change ends the delay."""
@@ -174,9 +176,9 @@ class ExperimentController:
                     await self._perform_offline_action(resource, action)
                 elif tasks is None:
                     await self._report_outage(resource)
-                elif action is ReconcileAction.KEEP:
+                elif action is ReconcileAction.SYNC_SCHEDULE:
                     await self._sync_schedule(resource)
-                elif action is ReconcileAction.DROP:
+                elif action is ReconcileAction.DELETE_SCHEDULE:
                     if await self._schedules.delete(resource, tasks):
                         await self._remove_finalizer(resource)
                 else:
@@ -193,7 +195,7 @@ class ExperimentController:
                 self._metrics.record_reconciliation(self._clock.boot() - started_at)
 
     async def _perform_offline_action(self, resource: ExperimentResource, action: ReconcileAction) -> None:
-        if action is ReconcileAction.RELEASE:
+        if action is ReconcileAction.REMOVE_FINALIZER:
             await self._remove_finalizer(resource)
         elif action is ReconcileAction.REJECT_COPY:
             annotation = f"the annotation {TASK_ANNOTATION} of an experiment that ran before"

@@ -81,11 +81,11 @@ async def _run_components(
         is_leader = election.is_leader
         coroutines.append(election.run())
     metrics.register_gauges(lambda: informer.resources, is_leader)
-    authorizer = ExperimentAuthorizer(server, settings.policy.protected)
+    authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces)
     if settings.listen:
         registrar = WebhookRegistrar(server, clock, error_log, settings.certificate)
         await registrar.refresh()
-        authorizer = ExperimentAuthorizer(server, settings.policy.protected, lambda: registrar.key)
+        authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces, lambda: registrar.key)
         admission = AdmissionWebhook(server, settings.policy, authorizer, clock)
         # The first validation takes seconds, so an empty one runs before any user has to wait for it.
         await check_policy("", settings.policy, {}, "", "")

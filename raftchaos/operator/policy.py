@@ -25,9 +25,9 @@ Spec = Mapping[str, Any]
 class OperatorPolicy:
     """The limits that the operator enforces, both when an experiment is applied and when it starts."""
 
-    protected: frozenset[str] = frozenset(SYSTEM_NAMESPACES)
+    protected_namespaces: frozenset[str] = frozenset(SYSTEM_NAMESPACES)
     """The namespaces in which no experiment may be created, and whose pods must not be targeted."""
-    radius: Mapping[str, int] | None = None
+    max_blast_radius: Mapping[str, int] | None = None
     """The maximum blast radius: the highest allowed value for each field of `spec.safety`, such as maxNodes."""
 
     def apply_limits(self, spec: Spec) -> dict[str, Any]:
@@ -36,7 +36,9 @@ class OperatorPolicy:
         If a limit is added, the defaults that Kubernetes would fill in are added too.
         """
         safety = spec.get("safety") or {}
-        added_limits = {name: maximum for name, maximum in (self.radius or {}).items() if safety.get(name) is None}
+        added_limits = {
+            name: maximum for name, maximum in (self.max_blast_radius or {}).items() if safety.get(name) is None
+        }
         if not added_limits:
             return dict(spec)
         return {**spec, "safety": {**_SAFETY_DEFAULTS, **safety, **added_limits}}
@@ -48,10 +50,10 @@ class OperatorPolicy:
         """
         spec = render_document({"spec": spec}, origin, Problems(), ())[0]["spec"]
         for path, name in ((("metadata", "namespace"), namespace), *_target_namespaces(spec, ("spec",))):
-            if name in self.protected:
+            if name in self.protected_namespaces:
                 problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
         safety = spec.get("safety")
-        for name, maximum in (self.radius or {}).items():
+        for name, maximum in (self.max_blast_radius or {}).items():
             requested = safety.get(name) if isinstance(safety, Mapping) else None
             if isinstance(requested, int) and requested > maximum:
                 problems.add(
@@ -106,8 +108,8 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     for step in experiment.steps:
         if any(fault.one_shot for fault in step.faults):
             yield f"what the step {step.name[:40]!r} does cannot be reverted"
-    probes = (*experiment.steady_state, *(hook.asks for hook in experiment.hooks))
-    headers_by_sender: list[tuple[str, Any]] = [(load.name, load.sends.headers) for load in experiment.load]
+    probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
+    headers_by_sender: list[tuple[str, Any]] = [(load.name, load.parameters.headers) for load in experiment.load]
     headers_by_sender += [(probe.name, probe.parameters.get("headers")) for probe in probes]
     for name, headers in headers_by_sender:
         if any(

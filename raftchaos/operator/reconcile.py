@@ -49,11 +49,11 @@ class ReconcileAction(Enum):
     """Cancel the task, and remove the finalizer once the faults are reverted."""
     GIVE_UP = auto()
     """Stop submitting and mark the resource as not started, unless the cluster has accepted it after all."""
-    RELEASE = auto()
+    REMOVE_FINALIZER = auto()
     """Remove the finalizer, so that Kubernetes can delete the resource."""
-    KEEP = auto()
+    SYNC_SCHEDULE = auto()
     """Create or update the resource's schedule in the cluster."""
-    DROP = auto()
+    DELETE_SCHEDULE = auto()
     """Delete the resource's schedule, and then remove the finalizer."""
 
 
@@ -151,12 +151,12 @@ def next_action(resource: ExperimentResource, now: float) -> ReconcileAction:
     """Return the next action for a resource. `now` is in seconds since the epoch."""
     if resource.is_scheduled:
         if resource.metadata.get("deletionTimestamp"):
-            return ReconcileAction.DROP if FINALIZER in resource.finalizers else ReconcileAction.NOTHING
+            return ReconcileAction.DELETE_SCHEDULE if FINALIZER in resource.finalizers else ReconcileAction.NOTHING
         is_spec_observed = resource.status.observed_generation == resource.metadata["generation"]
         return (
             ReconcileAction.NOTHING
             if is_spec_observed and resource.status.phase is ResourcePhase.REFUSED
-            else ReconcileAction.KEEP
+            else ReconcileAction.SYNC_SCHEDULE
         )
     phase = resource.status.phase
     has_started = resource.status.task_id == resource.task_id
@@ -164,7 +164,7 @@ def next_action(resource: ExperimentResource, now: float) -> ReconcileAction:
     if resource.metadata.get("deletionTimestamp"):
         if FINALIZER not in resource.finalizers:
             return ReconcileAction.NOTHING
-        return ReconcileAction.WITHDRAW if has_started and not has_ended else ReconcileAction.RELEASE
+        return ReconcileAction.WITHDRAW if has_started and not has_ended else ReconcileAction.REMOVE_FINALIZER
     if has_started:
         if has_ended:
             return ReconcileAction.NOTHING

@@ -35,7 +35,7 @@ class ScheduleReconciler:
         self._server = server
         self._client = client
         self._policy = policy
-        self._authorizer = authorizer or ExperimentAuthorizer(server, policy.protected)
+        self._authorizer = authorizer or ExperimentAuthorizer(server, policy.protected_namespaces)
 
     async def sync(self, resource: ExperimentResource, now: float) -> ResourceStatus:
         """Create, update or end a resource's schedule, and return the resource's new status.

@@ -117,4 +117,4 @@ class AnalyticsFeed:
 def _has_traffic(bucket: bytes) -> bool:
     """Return whether a request ended or was pending in this bucket. Raises `UsageError` if it is invalid."""
     summary = decode_totals(bucket)
-    return summary.requests > 0 or summary.waiting.oldest > 0
+    return summary.requests > 0 or summary.waiting.oldest_age_seconds > 0

@@ -84,7 +84,7 @@ class PeerBackend:
         self.peers = PeerFanout(self.peer, self.identity)
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
-        self.figures = self.replica.figures
+        self.replica_metrics = self.replica.replica_metrics
         self.processes = self.children.resource_usage
         self.restarts = self.children.restarts
         self.health = self.readiness.health
@@ -120,7 +120,7 @@ class PeerBackend:
         return self.children.traffic
 
     @property
-    def fault_look(self) -> DriftReport:
+    def drift_report(self) -> DriftReport:
         """The result of the latest scan of the machine for faults."""
         return self.drift_checker.latest
 
@@ -195,7 +195,7 @@ class PeerBackend:
             return ()
 
     def _is_accepted(self, task: str) -> bool:
-        return task in self.state.tasks or task in self.state.finished
+        return task in self.state.tasks or task in self.state.finished_tasks
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         """Submit a task. Repeating the same submission has no further effect."""

@@ -67,7 +67,7 @@ class DataPlane:
             own_pids=own_pids,
             cluster_addresses=cluster_addresses,
             mitm_proxies=lambda: self.proxies.names_with_own_certificate(),
-            clusters=lambda: self.proxies.clusters(),
+            upstream_cluster_proxies=lambda: self.proxies.clusters(),
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
         )

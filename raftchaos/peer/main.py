@@ -80,7 +80,7 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
         identity = directory.begin_incarnation(settings.name, clock)
         tls_identity = None
         if not settings.insecure:
-            tls_identity = PeerIdentity(settings, directory.path, identity.directory, clock, token_text)
+            tls_identity = PeerIdentity(settings, directory.path, identity.directory_id, clock, token_text)
         machine = ReplicatedState()
         log_clock = LogClock(clock, machine)
         replica = await _run_unless_stopped(

@@ -51,7 +51,7 @@ class PeerReplica(Replica):
         """Send a peer its last registered incarnation (the number of its start), so that it can detect a rollback."""
         node = self.nodes().get(peer)
         if node is not None:
-            message = {"type": "last_start", "directory": node.directory, "incarnation": node.incarnation}
+            message = {"type": "last_start", "directory": node.data_directory_id, "incarnation": node.incarnation}
             self.network.send(peer, message)
 
     def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
@@ -105,7 +105,7 @@ async def open_replica(
     """
     identity = directory.identity
     assert identity is not None
-    has_raft_files = identity.member or PeerReplica.exists(directory.path)
+    has_raft_files = identity.has_raft_files or PeerReplica.exists(directory.path)
     _check_ports(settings, proxies=not has_raft_files)
     if has_raft_files:
         if tls_identity is not None:
@@ -130,7 +130,7 @@ async def open_replica(
     else:
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         if tls_identity is not None:
-            tls_identity.found_cluster(cluster)
+            tls_identity.create_cluster_credentials(cluster)
         replica = PeerReplica.create(_replica_config(settings, directory, cluster, tls_identity), machine, clock=clock)
         LOGGER.info("founded the cluster %s", cluster)
     directory.mark_raft_files_created()
@@ -149,12 +149,12 @@ async def wait_for_membership(
     identity = directory.identity
     assert identity is not None
     try:
-        async with asyncio.timeout(None if identity.voted else _JOIN_TIMEOUT_SECONDS):
+        async with asyncio.timeout(None if identity.was_admitted else _JOIN_TIMEOUT_SECONDS):
             while not is_admitted(replica, identity):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_JOIN_RETRY_SECONDS):
                         await replica.waiters.until(lambda: is_admitted(replica, identity))
-                if identity.voted:
+                if identity.was_admitted:
                     _check_removed(replica)
                 elif not is_admitted(replica, identity) and settings.join is not None:
                     with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
@@ -178,12 +178,12 @@ def is_admitted(replica: PeerReplica, identity: StoredIdentity) -> bool:
     A new peer first replays the old log, in which another peer may have had the same name. Its membership therefore
     counts only once the registry contains its own data directory ID.
     """
-    if identity.voted:  # The peer has been a member before, or founded the cluster.
+    if identity.was_admitted:  # The peer has been a member before, or founded the cluster.
         return replica.is_member
     if not replica.is_committed_member:
         return False
     node = replica.nodes().get(identity.name)
-    return node is not None and node.directory == identity.directory
+    return node is not None and node.data_directory_id == identity.directory_id
 
 
 def removed_error(name: str) -> Refused:
@@ -211,7 +211,7 @@ async def _request_join(
     assert settings.join is not None
     body = JoinBody(
         name=settings.name,
-        directory=identity.directory,
+        directory=identity.directory_id,
         raft_address=advertised_address(settings.raft_listen, settings.advertise),
         api_address=advertised_address(settings.listen, settings.advertise),
         version=VERSION,
@@ -278,7 +278,7 @@ def _replica_config(
     return ReplicaConfig(
         name=settings.name,
         cluster_id=cluster,
-        directory_id=identity.directory,
+        directory_id=identity.directory_id,
         incarnation=identity.incarnation,
         previous_incarnation=directory.previous_incarnation,
         data_dir=directory.path,

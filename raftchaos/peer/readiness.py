@@ -162,11 +162,11 @@ class ReadinessMonitor:
         A peer is not ready until it has registered: the registry still holds the entry from the peer's previous start,
         and may be about to mark that node and all its runs as failed.
         """
-        live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility
+        live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility_reason
         status = self._replica.status()
         reasons = [*self.degraded_reasons(), *self._proxies.problems()]
-        if self._peer.machine.incompatibility:
-            reasons.insert(0, self._peer.machine.incompatibility)
+        if self._peer.machine.incompatibility_reason:
+            reasons.insert(0, self._peer.machine.incompatibility_reason)
         elif not live:
             reasons.insert(0, f"the Raft replica has stopped: {self._replica.failure}")
         elif status.leader is None:

@@ -28,7 +28,7 @@ def _open_directory(data_dir: Path) -> Iterator[tuple[DataDirectory, StoredIdent
     directory = DataDirectory(data_dir)
     try:
         identity = directory.identity
-        if identity is None or not identity.member:
+        if identity is None or not identity.has_raft_files:
             raise NotFound(f"{data_dir} is not the data directory of a peer", hint="check --data-dir")
         yield directory, identity
     finally:
@@ -102,7 +102,7 @@ def restore(
         ) from None
     directory = DataDirectory(data_dir)
     try:
-        if directory.identity is not None and directory.identity.member:
+        if directory.identity is not None and directory.identity.has_raft_files:
             raise Conflict(
                 f"{data_dir} already belongs to the peer {directory.identity.name}",
                 hint="give an empty folder with --data-dir",

@@ -163,7 +163,7 @@ class ReportStore:
                 tuple(self._load_seconds.pop(event.task, ())) if orchestration.load else self._cached_proxy_seconds
             )
             targets = self._targets.pop(event.task, {})
-            if not orchestration.reported:
+            if not orchestration.reporting_enabled:
                 return
             operations = self._operations_of(event.task)
             self._unwritten.append(

@@ -40,9 +40,9 @@ class ShutdownMonitor:
     def check(self) -> None:
         """Raise an error if this peer is incompatible, removed or superseded, or if its replica has stopped."""
         replica = self._replica
-        if self._machine.incompatibility:
+        if self._machine.incompatibility_reason:
             hint = "upgrade this peer to the release that the others run"
-            raise HostEnvironmentError(self._machine.incompatibility, hint=hint)
+            raise HostEnvironmentError(self._machine.incompatibility_reason, hint=hint)
         if self.removed:
             raise removed_error(replica.name)
         self._check_superseded()
@@ -57,7 +57,7 @@ class ShutdownMonitor:
     def removed(self) -> bool:
         """Whether this peer was a member and no longer is."""
         identity = self._directory.identity
-        return identity is not None and identity.voted and self._replica.removed
+        return identity is not None and identity.was_admitted and self._replica.removed
 
     def _check_superseded(self) -> None:
         """Raise `Conflict` if a later start of this peer has registered, necessarily from a copy of this directory.
@@ -66,7 +66,7 @@ class ShutdownMonitor:
         """
         identity = self._directory.identity
         node = self._machine.state.nodes.get(self._replica.name)
-        if identity is None or node is None or node.directory != identity.directory:
+        if identity is None or node is None or node.data_directory_id != identity.directory_id:
             return
         if node.incarnation > identity.incarnation:
             self._replica.report_data_loss("a copy of its data directory has been running in its place")

@@ -47,7 +47,7 @@ class PeerToxiproxyBackend:
 
     async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether these addresses differ from the proxy's."""
-        return await self._proxies.would_move(name, listen, upstream)
+        return await self._proxies.addresses_differ(name, listen, upstream)
 
     async def change_addresses(self, name: str, listen: str, upstream: str) -> ProxyRecord:
         """Change a proxy's addresses, and inject its toxics again."""

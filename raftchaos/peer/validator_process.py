@@ -80,7 +80,7 @@ def _preload() -> list[ZoneInfo]:
         *(module.name for module in pkgutil.walk_packages(model.__path__, f"{model.__name__}.")),
     ):
         importlib.import_module(name)
-    scenarios.questions()  # This loads the bundled scenario files.
+    scenarios.descriptions()  # This loads the bundled scenario files.
     validate_json_path("$")
     validate_regex("")
     return [ZoneInfo(name) for name in available_timezones()]

@@ -97,7 +97,7 @@ class Peer:
         peer = PeerContext(
             name,
             self._identity.incarnation,
-            self._identity.directory,
+            self._identity.directory_id,
             log=replica,
             machine=machine,
             clock=log_clock,
@@ -133,7 +133,9 @@ class Peer:
             load=monitoring.load,
         )
         self.registration = Registration(
-            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.previous_runs_reported
+            peer,
+            describe=self._describe,
+            clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
         )
         self.lease_renewer = LeaseRenewer(
             peer, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
@@ -211,7 +213,7 @@ class Peer:
         ):
             self.lease_renewer.add_listener(listener)
         self.replica.meter = self.counts
-        self.executor.on_trouble = self.agent.wake
+        self.executor.on_run_state_changed = self.agent.wake
         self.replica.nodes = lambda: self.machine.state.nodes
         self.replica.on_applied(self._on_applied)
         self.halts.on_change(data_plane.toxics.wake)
@@ -221,7 +223,7 @@ class Peer:
         return RegisterNode(
             name=settings.name,
             incarnation=self._identity.incarnation,
-            directory=self._identity.directory,
+            directory=self._identity.directory_id,
             raft_address=advertised_address(settings.raft_listen, settings.advertise),
             api_address=advertised_address(settings.listen, settings.advertise),
             labels=settings.label,
@@ -237,8 +239,8 @@ class Peer:
         return tuple(sorted({address for node in nodes for address in (node.raft_address, node.api_address)}))
 
     def _on_applied(self) -> None:
-        while self.machine.defects:
-            LOGGER.error("a bug in raftchaos: %s", self.machine.defects.popleft())
+        while self.machine.internal_errors:
+            LOGGER.error("a bug in raftchaos: %s", self.machine.internal_errors.popleft())
         nodes = self.machine.state.nodes
         configuration = self.replica.configuration_index
         if self._address_inputs[0] is nodes and self._address_inputs[1] == configuration:

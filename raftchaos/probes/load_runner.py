@@ -41,7 +41,7 @@ class _RunningLoad:
         self.load = load
         self.stop = asyncio.Event()
         self._generator = LoadGenerator(
-            load.sends,
+            load.parameters,
             self._record_result,
             access=access,
             has_lease=has_lease,
@@ -96,7 +96,9 @@ class LoadRunner:
         """Start and stop loads and write audits to match an assignment from the main process."""
         self._lease_end = message.lease_end
         # A load that needs a write audit does not start before that audit has been assigned.
-        loads = {key: load for key, load in message.loads.items() if load.sends.ledger is None or key in message.audits}
+        loads = {
+            key: load for key, load in message.loads.items() if load.parameters.ledger is None or key in message.audits
+        }
         self._update_audits(message.audits)
         for key, running_load in list(self._assigned_loads.items()):
             if loads.get(key) != running_load.load:

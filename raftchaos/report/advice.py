@@ -30,7 +30,7 @@ _SERVICE_CATEGORIES: Final = (
     ReasonCategory.ASSERTION,
     ReasonCategory.UNDECIDED,
     ReasonCategory.STEADY_STATE,
-    ReasonCategory.NOT_WELL,
+    ReasonCategory.UNHEALTHY_BASELINE,
 )
 """The categories that mean the same for a search as for any other experiment."""
 
@@ -92,12 +92,12 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         ]
     if category is ReasonCategory.STEADY_STATE:
         failed_probe = next(
-            (probe for probe in report.probes if report_text.is_blamed(report, probe) and probe.told), None
+            (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.told), None
         )
         when = f" from {report_text.format_timestamp(failed_probe.told[0].at_ms)} on" if failed_probe else ""
         causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
         return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
-    if category is ReasonCategory.NOT_WELL:
+    if category is ReasonCategory.UNHEALTHY_BASELINE:
         return [
             Advice("Make the service healthy first: no fault was injected."),
             Advice("Then run the experiment again."),

@@ -95,7 +95,7 @@ class TimeAxis(NamedTuple):
     """The label for that time."""
 
     @classmethod
-    def of(cls, report: TaskReport) -> TimeAxis:
+    def from_report(cls, report: TaskReport) -> TimeAxis:
         """Return the axis for a report."""
         end_ms = report.start_ms + report.step_ms * len(report.traffic.requests)
         started_ms = report.task.started_ms
@@ -129,7 +129,7 @@ class Curve(NamedTuple):
 
 def render_timeline(report: TaskReport) -> Markup:
     """Return the complete timeline of a report."""
-    axis = TimeAxis.of(report)
+    axis = TimeAxis.from_report(report)
     shading = _fault_shading(report, axis)
     charts = _traffic_charts(report, axis, shading) if any(report.traffic.requests) or report.traffic.hung else ()
     lanes = *_fault_lanes(report, axis), *_probe_lanes(report, axis, shading)

@@ -113,9 +113,9 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         if targets
         else ", ".join(faults),
         "Where": report_text.format_names(nodes),
-        "Broke after": report_text.broke_after(report),
-        "Detected after": report_text.detected_after(report),
-        "Stopped after": report_text.stopped_after(report),
+        "Broke after": report_text.format_time_to_breach(report),
+        "Detected after": report_text.format_time_to_detection(report),
+        "Stopped after": report_text.format_time_to_stop(report),
         "Recovered after": report_text.format_duration(recovered_ms / 1000) if recovered_ms else "",
     }
     if task.exploration:

@@ -109,7 +109,7 @@ def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
 
 
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
-    if report_text.is_blamed(report, probe):
+    if report_text.caused_verdict(report, probe):
         return _verdict_outcome(report)
     return ("", "") if probe.asked or probe.unknown else ("skipped", "the probe did not run")
 

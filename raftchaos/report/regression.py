@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
+from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, grpc_equivalent, http_equivalent
 from raftchaos.model.explore.findings import Candidate, Exploration, ProxyReach, WeakSpot
 from raftchaos.model.faults.proxy.explore import BYTE_STREAM_TYPES
 from raftchaos.model.probes import probe_type, traffic
@@ -114,8 +114,11 @@ def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
 def _spec(search: ResolvedOrchestration, exploration: Exploration, question: str, step: Json) -> Json:
     targets = to_plain(search.targets) | {"onNoTargets": search.on_no_targets.value}
     safety = to_plain(search.limits) | {"requireApproval": search.require_approval}
-    loads = [{"name": load.name, **to_plain(load.sends), "from": _node_selector(load.sent_by)} for load in search.load]
-    hooks = [{"at": [event.value for event in hook.at], **_probe_document(hook.asks)} for hook in search.hooks]
+    loads = [
+        {"name": load.name, **to_plain(load.parameters), "from": _node_selector(load.source_nodes)}
+        for load in search.load
+    ]
+    hooks = [{"at": [event.value for event in hook.at], **_probe_document(hook.action)} for hook in search.hooks]
     spec = {
         "description": question,
         "environment": search.environment or None,
@@ -160,7 +163,7 @@ def _probe_document(probe: ResolvedProbe) -> Json:
         "parameters": _without_defaults(declaration.parameters, probe.parameters),
         "expect": _without_defaults(declaration.expect, probe.expect),
         "during": [phase.value for phase in probe.during],
-        "from": _node_selector(probe.asked_by),
+        "from": _node_selector(probe.source_nodes),
         "timeoutSeconds": probe.timeout_seconds,
     }
 
@@ -174,8 +177,8 @@ def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
-    http = over_http(fault, is_global=candidate.everybody)
-    grpc = over_grpc(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
+    http = http_equivalent(fault, is_global=candidate.everybody)
+    grpc = grpc_equivalent(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
     if grpc is None:
         return [http]
     return [http, grpc] if reach.calls < reach.requests else [grpc]  # `calls` counts the gRPC requests.

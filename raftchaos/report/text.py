@@ -198,7 +198,7 @@ def active_seconds(run: RunView) -> float:
     return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
 
 
-def stopped_after(report: TaskReport) -> str:
+def format_time_to_stop(report: TaskReport) -> str:
     """Return a phrase such as `8 s of STEP` for the run that a breach stopped, or an empty string."""
     stopped_runs = [
         (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
@@ -216,16 +216,16 @@ def format_effects(run: RunView) -> str:
     )
 
 
-def broke_after(report: TaskReport) -> str:
+def format_time_to_breach(report: TaskReport) -> str:
     """Return a phrase such as `8 s of STEP` for the time until the service broke, or an empty string."""
     breach = report.task.broke_in
     return f"{format_duration(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
 
 
-def detected_after(report: TaskReport) -> str:
+def format_time_to_detection(report: TaskReport) -> str:
     """Return the time until a probe first noticed a fault, with the name of that probe.
 
-    The result is empty if no probe did, or if the service broke, which `broke_after` already reports.
+    The result is empty if no probe did, or if the service broke, which `format_time_to_breach` already reports.
     """
     if report.task.broke_in:
         return ""
@@ -258,7 +258,7 @@ def format_fault(fault: FaultView) -> str:
     return f"{fault.type} ({parameter_text})" if parameter_text else fault.type
 
 
-def is_blamed(report: TaskReport, probe: ReportedProbe) -> bool:
+def caused_verdict(report: TaskReport, probe: ReportedProbe) -> bool:
     """Return whether this probe caused the verdict, rather than another probe or an assertion."""
     if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
         return False

@@ -308,7 +308,7 @@ def _strain_notes(exploration: Exploration, findings: Findings) -> Iterator[Sear
         strain.fault: strain.calls_with / strain.calls_without for strain in findings.strains if strain.calls_without
     }
     retries = {index: factor for index, factor in retries.items() if factor >= _MIN_RETRY_FACTOR}
-    waits = {strain.fault: strain.open_factor for strain in findings.strains if strain.piles_up}
+    waits = {strain.fault: strain.open_factor for strain in findings.strains if strain.may_exhaust_pools}
     for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
         headline, template, advice = _STRAIN_TEXTS[kind]
         by_severity = sorted(factors, key=lambda index: -factors[index])

@@ -17,13 +17,13 @@ def names() -> list[str]:
     return sorted(file.stem for file in _FOLDER.glob("*.yaml"))
 
 
-def text(name: str) -> str | None:
+def read_yaml(name: str) -> str | None:
     """Return a scenario's YAML, including its comments, or None if there is no such scenario."""
     return (_FOLDER / f"{name}.yaml").read_text() if name in names() else None
 
 
-def questions() -> dict[str, str]:
+def descriptions() -> dict[str, str]:
     """Return each scenario's description (the question that it answers), keyed by the scenario's name."""
     from raftchaos.model.loader import load_documents
 
-    return {name: load_documents(text(name) or "", name)[0].data["spec"]["description"] for name in names()}
+    return {name: load_documents(read_yaml(name) or "", name)[0].data["spec"]["description"] for name in names()}

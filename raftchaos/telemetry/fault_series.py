@@ -33,7 +33,7 @@ _MARKS_OF_OBSERVED_FAULTS = ("", ObservedFault.LEFT_OVER)
 
 def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for injected, active and reverted faults, and for the latest drift check."""
-    drift_check = source.fault_look
+    drift_check = source.drift_report
     yield by_label("raftchaos_fault_injections_total", counts.injections)
     yield by_label("raftchaos_fault_effect_total", counts.effects)
     yield by_label("raftchaos_revert_failures_total", counts.failed_reverts)
@@ -54,11 +54,11 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
 def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
     """Yield the families for the data plane's traffic counters."""
     yield by_label("raftchaos_requests_total", traffic.requests)
-    yield unlabeled("raftchaos_oldest_request_seconds", traffic.oldest)
-    yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.observed)
-    yield histogram_from_ms("raftchaos_latency_injected_seconds", traffic.injected)
+    yield unlabeled("raftchaos_oldest_request_seconds", traffic.oldest_pending_seconds)
+    yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.request_latencies)
+    yield histogram_from_ms("raftchaos_latency_injected_seconds", traffic.injected_delays)
     yield unlabeled("raftchaos_rate_limit_violations_total", traffic.rate_limited)
-    yield by_label("raftchaos_endpoint_affected_total", {OTHER: 0, **traffic.affected})
+    yield by_label("raftchaos_endpoint_affected_total", {OTHER: 0, **traffic.affected_by_endpoint})
     protocols = {**dict.fromkeys(PROTOCOLS, 0), OTHER: 0}
     for protocol, count in traffic.protocols.items():
         increment(protocols, protocol, count)

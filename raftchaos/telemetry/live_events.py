@@ -55,7 +55,7 @@ class LiveEvents:
             self._on_task_ended(event.task, state)
 
     def _on_task_ended(self, task: str, state: ClusterState) -> None:
-        data = state.finished.get(task)
+        data = state.finished_tasks.get(task)
         if data is not None:
             summary = decode_summary(data)
             self._meter.task_ended(summary.mode, (summary.ended_ms - summary.submitted_ms) / 1000)

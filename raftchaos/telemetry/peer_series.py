@@ -50,7 +50,7 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
 def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's view of Raft."""
     status = source.status()
-    replica_metrics = source.figures()
+    replica_metrics = source.replica_metrics()
     voters = len(status.quorum.voters)
     reachable = len(status.quorum.reachable)
     yield unlabeled("raftchaos_raft_quorum", status.quorum.has_quorum)

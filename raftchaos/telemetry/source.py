@@ -64,7 +64,7 @@ class MetricsSource(Protocol):
         ...
 
     @property
-    def fault_look(self) -> DriftReport:
+    def drift_report(self) -> DriftReport:
         """The latest drift check, which compares the recorded faults with those that are really active."""
         ...
 
@@ -72,7 +72,7 @@ class MetricsSource(Protocol):
 
     def status(self) -> ReplicaStatus: ...
 
-    def figures(self) -> ReplicaMetrics:
+    def replica_metrics(self) -> ReplicaMetrics:
         """Return the measurements of this peer's Raft replica."""
         ...
 

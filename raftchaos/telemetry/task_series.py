@@ -71,7 +71,7 @@ class TaskSeries:
         """Return the stats of all finished tasks, oldest first. Only new or changed summaries are decoded."""
         cache = self._finished_stats
         self._finished_stats = {}
-        for task, data in state.finished.items():
+        for task, data in state.finished_tasks.items():
             stats = cache.get(task)
             if stats is None or stats.data is not data:
                 stats = _decode_stats(data)
@@ -139,7 +139,7 @@ def _progress_families(
 
 def _completed_samples(state: ClusterState) -> list[Sample]:
     counts = {(result, mode): 0 for result in RESULTS for mode in MODES}
-    for key, count in state.completed.items():
+    for key, count in state.outcome_counts.items():
         result, _, mode = key.partition("/")
         labels = (result if result in RESULTS else OTHER, mode)
         counts[labels] = counts.get(labels, 0) + count

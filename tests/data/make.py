@@ -73,7 +73,7 @@ async def take_snapshot(data: Path) -> None:
     config = ReplicaConfig(
         name=identity.name,
         cluster_id=identity.cluster,
-        directory_id=identity.directory,
+        directory_id=identity.directory_id,
         incarnation=identity.incarnation,
         data_dir=data,
         listen=address,

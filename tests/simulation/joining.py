@@ -30,7 +30,7 @@ def _ask(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[
     answers: list[Any] = []
     address = f"{machine.name}:7481"
     request = JoinBody(
-        machine.name, identity.directory, address, f"{machine.name}:7480", machine.version, machine.observer
+        machine.name, identity.directory_id, address, f"{machine.name}:7480", machine.version, machine.observer
     )
 
     async def call() -> None:

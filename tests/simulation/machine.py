@@ -244,7 +244,7 @@ class Machine:
 
     def copy_disk(self) -> None:
         """Somebody keeps a copy of its disk as it is now."""
-        if self.main is not None and self.main.started and self.main.identity.voted:
+        if self.main is not None and self.main.started and self.main.identity.was_admitted:
             self.world.note(self.name, "its disk is copied")
             shutil.rmtree(self._copy, ignore_errors=True)
             shutil.copytree(self.folder, self._copy)

@@ -78,9 +78,9 @@ class WatchedState(ReplicatedState):
         try:
             version_gate.check(entry.command, {self._peer.name: self._release})
         except Refused as error:
-            self.incompatibility = f"entry {entry.index} of the log is unknown to this release: {error}"
+            self.incompatibility_reason = f"entry {entry.index} of the log is unknown to this release: {error}"
         result = super().apply(entry)
-        if not self.incompatibility:
+        if not self.incompatibility_reason:
             self._peer.machine.cluster.checks.applied(self._peer, entry, result)
         return result
 
@@ -162,7 +162,7 @@ class PeerProcess:
         config = ReplicaConfig(
             name=name,
             cluster_id=CLUSTER,
-            directory_id=self.identity.directory,
+            directory_id=self.identity.directory_id,
             incarnation=incarnation,
             previous_incarnation=self.directory.previous_incarnation,
             data_dir=machine.folder,
@@ -180,7 +180,7 @@ class PeerProcess:
         self.replica.nodes = lambda: self.state.state.nodes
         self.directory.mark_raft_files_created()
         peer = PeerContext(
-            name, incarnation, self.identity.directory, log=self.replica, machine=self.state, clock=clock
+            name, incarnation, self.identity.directory_id, log=self.replica, machine=self.state, clock=clock
         )
         self.proxy = ProxyLink(machine)
         self.reaper = ReaperLink(machine, self)
@@ -199,7 +199,9 @@ class PeerProcess:
             faults=faults,
         )
         self.registration = Registration(
-            peer, describe=self._describe, clean=lambda: self.executor.clean and self.agent.previous_runs_reported
+            peer,
+            describe=self._describe,
+            clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
         )
         self.keeper = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
         self.halts = LocalHalts(machine.folder, peer)
@@ -236,7 +238,7 @@ class PeerProcess:
         return RegisterNode(
             name=self.name,
             incarnation=self.incarnation,
-            directory=self.identity.directory,
+            directory=self.identity.directory_id,
             raft_address=self.address,
             api_address=f"{self.name}:7480",
             capabilities=list(self.executor.types),
@@ -247,7 +249,7 @@ class PeerProcess:
     async def _main(self) -> None:
         await self.machine.wait(0.01, 0.1)
         members = None
-        if not (self.identity.member or PeerReplica.exists(self.machine.folder)):
+        if not (self.identity.has_raft_files or PeerReplica.exists(self.machine.folder)):
             answer = await ask_to_join(self._settings(), self.identity)
             self.directory.adopt_cluster(answer["cluster"])
             members = dict(answer["members"])
@@ -284,7 +286,7 @@ class PeerProcess:
         try:
             await wait_for_membership(self._settings(), self.directory, self.replica, None)
         except RaftchaosError as error:
-            if self.identity.voted:
+            if self.identity.was_admitted:
                 raise
             self.ending = f"it was not let in: {error}"
             raise EndOfPeer(self.ending) from error

@@ -207,7 +207,7 @@ class ProxyLink:
         """What each has done."""
         return {run: dict(effect) for run, effect in self._effects.items()}
 
-    async def active_keys(self) -> dict[str, tuple[str, str]]:
+    async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """What is on, as the process says."""
         return dict(await self._ask(lambda process: process.faults))
 

@@ -32,7 +32,7 @@ class Views:
             case ["faults", "none"]:
                 return lambda: not self._faults()
             case ["task", task, "ended"]:
-                return lambda: task in self._state.finished
+                return lambda: task in self._state.finished_tasks
             case ["task", task, status]:
                 return lambda: task in self._state.tasks and self._state.tasks[task].status == status
             case ["node", name, status]:
@@ -100,8 +100,8 @@ class Views:
         return [f"{name} {role}" for name, role in sorted(roles.items())]
 
     def _task(self, task: str) -> list[str]:
-        if task in self._state.finished:
-            summary = decode_summary(self._state.finished[task])
+        if task in self._state.finished_tasks:
+            summary = decode_summary(self._state.finished_tasks[task])
             return [summary.status, summary.verdict, *summary.reason.split()]
         if task in self._state.tasks:
             return [
@@ -111,8 +111,8 @@ class Views:
         return ["unknown"]
 
     def _runs(self, task: str) -> Iterator[str]:
-        if task in self._state.finished:
-            ended = decode_summary(self._state.finished[task])
+        if task in self._state.finished_tasks:
+            ended = decode_summary(self._state.finished_tasks[task])
             for run in ended.runs:
                 yield f"  {ended.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
         else:

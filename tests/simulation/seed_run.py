@@ -121,7 +121,7 @@ class SeedRun:
                 if not _is_due(peer, schedule):  # what is due has to start first, or to say why not
                     await peer.services.execute(DropSchedule(name))
             for name, task in sorted(state.tasks.items()):
-                if self.world.now > self.put_right_at + self.patience and task.final is None:
+                if self.world.now > self.put_right_at + self.patience and task.final_status is None:
                     await peer.services.execute(CancelTask(name, "enough"))
                 elif task.status is TaskStatus.PAUSED:
                     await peer.services.execute(ResumeTask(name))
@@ -187,4 +187,4 @@ class SeedRun:
 
 
 def _is_due(peer: PeerProcess, schedule: Schedule) -> bool:
-    return 0 < schedule.next_ms <= peer.machine.wall() * 1000
+    return 0 < schedule.next_due_ms <= peer.machine.wall() * 1000

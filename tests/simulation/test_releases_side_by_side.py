@@ -96,8 +96,8 @@ def test_what_the_leader_decides_waits_until_all_know_it(cluster: Cluster, monke
     cluster.world.run(cluster.world.now + 3)
     assert not main(cluster).state.state.runs_of("t1")
     upgrade(cluster)
-    until(cluster, lambda: all("t1" in peer.state.state.finished for peer in cluster.peers()))
-    assert decode_summary(main(cluster).state.state.finished["t1"]).verdict == "observed"
+    until(cluster, lambda: all("t1" in peer.state.state.finished_tasks for peer in cluster.peers()))
+    assert decode_summary(main(cluster).state.state.finished_tasks["t1"]).verdict == "observed"
     assert not cluster.world.violations
 
 

@@ -62,10 +62,10 @@ class Customers:
                 TrialOutcome(one.number, ResponseClass.FAILED if one.faults == DOWN else ResponseClass.SERVED, 5.0)
                 for one in used
             ),
-            unused=unused,
+            unused_trial_numbers=unused,
             endpoints=(NonParticipantCounts(PAGE, requests - len(used), 0),),
             proxies=(ProxyObservation("db", requests, 0, 0, tuple(ticket.number for ticket in used)),),
-            injected=tuple(InjectionCounts(fault, 1, 1) for ticket in used for fault in ticket.faults),
+            injection_counts=tuple(InjectionCounts(fault, 1, 1) for ticket in used for fault in ticket.faults),
         )
 
 
@@ -92,8 +92,8 @@ def test_a_defect_of_the_search_ends_its_task_and_no_peer(monkeypatch: pytest.Mo
     world = World("a search with a defect")
     with Cluster(world, 3) as cluster:
         begin(cluster)
-        assert world.run(20, lambda: "t" in cluster.checks.state.state.finished), told(world)
-        ended = decode_summary(cluster.checks.state.state.finished["t"])
+        assert world.run(20, lambda: "t" in cluster.checks.state.state.finished_tasks), told(world)
+        ended = decode_summary(cluster.checks.state.state.finished_tasks["t"])
         assert (ended.verdict, world.violations) == (Verdict.INCONCLUSIVE, [])
         assert ended.explanation.reasons == (SearchCrashed(),)
 
@@ -108,8 +108,8 @@ def test_the_next_leader_continues(moment: str) -> None:
 
         def findings() -> Findings:
             task = cluster.checks.state.state.tasks.get("t")
-            if task is not None and task.searched.findings != written[-1][1]:
-                written.append((world.now, task.searched.findings))
+            if task is not None and task.exploration_progress.findings != written[-1][1]:
+                written.append((world.now, task.exploration_progress.findings))
             return written[-1][1]
 
         reached = {
@@ -120,8 +120,10 @@ def test_the_next_leader_continues(moment: str) -> None:
         assert world.run(60, reached[moment]), told(world)
         assert not findings().ending
         first.kill_main()
-        assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished), told(world)
-        ended = decode_summary(cluster.checks.state.state.finished["t"])
+        assert world.run(200, lambda: bool(findings()) and "t" in cluster.checks.state.state.finished_tasks), told(
+            world
+        )
+        ended = decode_summary(cluster.checks.state.state.finished_tasks["t"])
         assert world.violations == []
     assert (ended.status, ended.verdict, ended.findings.ending) == (
         TaskStatus.COMPLETED,
@@ -163,6 +165,6 @@ def test_it_does_not_stall_on_a_busy_machine(
     world = World("a search on a busy machine")
     with Cluster(world, 3) as cluster:
         begin(cluster)
-        assert world.run(60, lambda: "t" in cluster.checks.state.state.finished), told(world)
-        found = decode_summary(cluster.checks.state.state.finished["t"]).findings
+        assert world.run(60, lambda: "t" in cluster.checks.state.state.finished_tasks), told(world)
+        found = decode_summary(cluster.checks.state.state.finished_tasks["t"]).findings
     assert (found.ending, [spot.faults for spot in found.weak_spots]) == (ExplorationEndReason.SETTLED, [DOWN])

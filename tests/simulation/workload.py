@@ -54,7 +54,7 @@ def either(steps: tuple[ResolvedStep, ...], expression: str) -> tuple[ResolvedSt
     """The last step takes place if the one before it does not, for its condition."""
     *before, then, other = steps
     when = Condition(len(before), expression)
-    return (*before, replace(then, when=when), replace(other, when=replace(when, holds=False)))
+    return (*before, replace(then, when=when), replace(other, when=replace(when, expected_value=False)))
 
 
 class Workload:
@@ -181,7 +181,7 @@ class Workload:
             ScheduleTiming(mean_seconds=2.0),
             chance.choice(list(ConcurrencyPolicy)),
             starting_deadline_seconds=chance.choice((1.0, 60.0)),
-            next_ms=int(peer.machine.wall() * 1000) + chance.randint(0, 2_000),
+            next_due_ms=int(peer.machine.wall() * 1000) + chance.randint(0, 2_000),
         )
         self._write(peer, f"save the schedule {name}", lambda p: p.services.execute(SaveSchedule(schedule)))
 

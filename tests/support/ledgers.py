@@ -28,7 +28,7 @@ async def write_and_verify(
         between()
         ledger.update(replace(settings, is_due=True))
         async with asyncio.timeout(30):
-            while not ((tally := ledger.take_report()) and tally.closed):  # noqa: ASYNC110
+            while not ((tally := ledger.take_report()) and tally.is_final):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         return tally
     finally:
@@ -41,5 +41,5 @@ def anomaly_ranges(tally: WriteAuditStatus) -> list[tuple[tuple[int, int], ...]]
     findings = tally.findings
     assert findings is not None, tally.failure
     return [
-        anomaly.numbers for anomaly in (findings.lost, findings.doubled, findings.out_of_order, findings.unconfirmed)
+        anomaly.numbers for anomaly in (findings.lost, findings.duplicated, findings.out_of_order, findings.unconfirmed)
     ]

@@ -44,4 +44,4 @@ def about_seconds(seconds: float) -> Any:
 
 def slowed(proxy: str, seconds: float) -> ProxyFaultExposure:
     """Return the exposure to a latency fault on one proxy."""
-    return ProxyFaultExposure("latency", NameSample.of([proxy]), about_seconds(seconds))
+    return ProxyFaultExposure("latency", NameSample.from_names([proxy]), about_seconds(seconds))

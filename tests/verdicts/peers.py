@@ -66,8 +66,10 @@ class Peer:
 
     def _send(self, _leader: str, message: SampleBatch) -> bool:
         cluster = self._cluster
-        cluster.services.on_samples(cluster.now_ms, cluster.state, self.name, message.readings)
-        self._acknowledged = SampleAck(cluster.term, self.incarnation, message.first + len(message.readings) - 1)
+        cluster.services.on_samples(cluster.now_ms, cluster.state, self.name, message.samples)
+        self._acknowledged = SampleAck(
+            cluster.term, self.incarnation, message.first_sequence_number + len(message.samples) - 1
+        )
         return True
 
     def tell(self) -> None:
@@ -95,7 +97,7 @@ class Peer:
         self._loads = {key: self._loads.get(key) or (self._users(load), []) for key, load in loads.items()}
 
     def _users(self, load: ResolvedLoad) -> Calls:
-        caller = Caller(int(1000 * load.sends.timeout_seconds), int(1000 / load.sends.requests_per_second))
+        caller = Caller(int(1000 * load.parameters.timeout_seconds), int(1000 / load.parameters.requests_per_second))
         return Calls(self._cluster.life, [caller], self._cluster.now_ms + 71, self._cluster.chance)
 
     def live(self, now: int) -> None:

@@ -73,4 +73,4 @@ def encode_reply(reply: QueryResult | QueryFailure) -> bytes:
     if len(data) <= limits.MAX_ANALYST_MESSAGE_BYTES:
         return data
     message = f"the response is too large ({len(data)} bytes); use a shorter time range or longer steps"
-    return encode_frame(QueryFailure(reply.number, UsageError.spec.code, message))
+    return encode_frame(QueryFailure(reply.query_id, UsageError.spec.code, message))

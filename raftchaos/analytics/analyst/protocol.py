@@ -42,7 +42,7 @@ class FaultUpdate(Record, frozen=True, tag=True):
 class Query(Record, frozen=True, tag=True):
     """A request for an analysis. The reply is a `QueryResult` or a `QueryFailure`, unless the deadline has passed."""
 
-    number: int
+    query_id: int
     """The ID by which the reply refers to this query."""
     deadline: float
     """The time on the boot clock at which the main process stops waiting for the reply."""
@@ -54,14 +54,14 @@ class Query(Record, frozen=True, tag=True):
 class QueryResult(Record, frozen=True, tag=True):
     """The result of the query with this number, as JSON."""
 
-    number: int
+    query_id: int
     body: bytes
 
 
 class QueryFailure(Record, frozen=True, tag=True):
     """The error that the query with this number raised."""
 
-    number: int
+    query_id: int
     code: str
     message: str
     hint: str | None = None

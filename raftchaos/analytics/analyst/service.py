@@ -109,14 +109,16 @@ class AnalystService:
                     bucket = TrafficBucket.decode(message.bucket)
                     self._analytics.record_bucket(bucket, self._node)
                     if not message.from_load:
-                        self._analytics.record_reading(bucket.at, oldest_request_seconds=bucket.waiting.oldest)
+                        self._analytics.record_reading(
+                            bucket.at, oldest_request_seconds=bucket.waiting.oldest_age_seconds
+                        )
                         self._engine.control_groups.add(bucket)
                 case ClusterEvent():
                     self._analytics.record_event(message.kind, at=message.at, node=message.node, error=message.error)
                 case FaultUpdate(complete=True):
                     self._analytics.faults.set_active(message.faults, self._analytics.present)
                 case FaultUpdate():
-                    self._engine.know_faults(message.faults)
+                    self._engine.register_faults(message.faults)
                 case Query():
                     return self._run_query(message)
         except RaftchaosError as error:
@@ -158,7 +160,7 @@ class AnalystService:
 
         Running expired queries would make all the queries behind them late as well.
         """
-        number = query.number
+        number = query.query_id
         operation = query.operation
         if self._clock.boot() > query.deadline:
             return None

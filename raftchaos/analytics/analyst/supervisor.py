@@ -129,7 +129,7 @@ class AnalystProcess(ChildProcess):
         if isinstance(message, AnalystReport):
             self.report = message
             return
-        future = self._pending_queries.get(message.number)
+        future = self._pending_queries.get(message.query_id)
         if future is None or future.done():
             return
         if isinstance(message, QueryResult):

@@ -74,7 +74,7 @@ class Columns:
                     amounts[column + 1] = amounts.get(column + 1, 0) + failed
         return np.fromiter(amounts, np.int64, len(amounts)), np.fromiter(amounts.values(), np.int64, len(amounts))
 
-    def touch(self, columns: Ints, at: float) -> None:
+    def mark_used(self, columns: Ints, at: float) -> None:
         """Record that these columns counted events at time `at`."""
         self._last_event_times[columns] = np.maximum(self._last_event_times[columns], at)
 

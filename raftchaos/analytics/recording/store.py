@@ -315,7 +315,7 @@ class ChaosAnalytics:
                 is_stored = True
         if not is_stored:
             self.dropped["late"] += increment.events
-        self._columns.touch(increment.columns, increment.at)
+        self._columns.mark_used(increment.columns, increment.at)
         self._rebalance_memory()
 
     def _rebalance_memory(self) -> None:

@@ -71,14 +71,14 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     join_tokens = [
         JoinTokenView(
             id=token.id,
-            single=token.single,
+            single=token.is_single_use,
             created_ms=token.created_ms,
             expires_ms=token.expires_ms,
             ended=token.expires_ms <= now_ms,
-            used_by=token.spent_by,
+            used_by=token.used_by,
             created_by=token.created_by,
         )
-        for _, token in sorted(access.joins.items())
+        for _, token in sorted(access.join_tokens.items())
     ]
     return json_response(Tokens(tuple(api_tokens), tuple(join_tokens), **read.envelope))
 
@@ -89,7 +89,7 @@ async def create_token(context: Context, request: web.Request) -> web.StreamResp
     creation = context.services.access.create_token(
         body.name, body.role, body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
     )
-    return json_response(replace(await await_write(context, creation), **context.write_envelope), status=201)
+    return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 
 
 async def create_certificate(context: Context, request: web.Request) -> web.StreamResponse:
@@ -98,14 +98,14 @@ async def create_certificate(context: Context, request: web.Request) -> web.Stre
     seconds = body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
     creation = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
     chain, authorities = await await_write(context, creation)
-    return json_response(IssuedCertificate(chain, authorities, **context.write_envelope), status=201)
+    return json_response(IssuedCertificate(chain, authorities, **context.envelope_after_write), status=201)
 
 
 async def create_join_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Create a join token. Its secret is returned only in this response."""
     body = await parse_body(request, JoinTokenBody)
     creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFETIME, body.single)
-    return json_response(replace(await await_write(context, creation), **context.write_envelope), status=201)
+    return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 
 
 async def revoke_token(context: Context, request: web.Request) -> web.StreamResponse:
@@ -113,7 +113,7 @@ async def revoke_token(context: Context, request: web.Request) -> web.StreamResp
     revoked_id = await await_write(
         context, context.services.access.revoke_token(token_reference(request.match_info["id"]))
     )
-    return json_response(RevokedToken(revoked_id, **context.write_envelope))
+    return json_response(RevokedToken(revoked_id, **context.envelope_after_write))
 
 
 async def authority(context: Context, request: web.Request) -> web.StreamResponse:
@@ -124,7 +124,7 @@ async def authority(context: Context, request: web.Request) -> web.StreamRespons
     outdated_nodes = {}
     for name in sorted(read.state.nodes):
         identity = access.identities.get(name)
-        if identity is None or newest_ca not in identity.trusts:
+        if identity is None or newest_ca not in identity.trusted_fingerprints:
             outdated_nodes[name] = "does not trust the newest CA"
         elif identity.issuer != newest_ca:
             outdated_nodes[name] = "has an old certificate"
@@ -136,4 +136,4 @@ async def rotate_authority(context: Context, request: web.Request) -> web.Stream
     """Start to replace the cluster's CA, without closing any connections."""
     await parse_body(request, EmptyBody)
     rotation = await await_write(context, context.services.access.rotate_ca())
-    return json_response(RotatedAuthority(rotation, **context.write_envelope))
+    return json_response(RotatedAuthority(rotation, **context.envelope_after_write))

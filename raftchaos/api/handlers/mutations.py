@@ -56,7 +56,7 @@ async def submit(context: Context, request: web.Request) -> web.StreamResponse:
 async def submit_and_respond(context: Context, task: str, orchestration: ResolvedOrchestration) -> web.StreamResponse:
     """Submit an experiment under the given task id, and return the task (201 if it is new, otherwise 200)."""
     state = context.services.state
-    already_exists = task in state.tasks or task in state.finished
+    already_exists = task in state.tasks or task in state.finished_tasks
     if not already_exists:
         orchestration = await context.services.resolve_pods(orchestration)
     await context.services.check_targets(task, orchestration)
@@ -92,7 +92,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             view = replace(view, steps=tuple(steps) or view.steps, asked=True)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
-    return json_response(replace(view, **context.write_envelope))
+    return json_response(replace(view, **context.envelope_after_write))
 
 
 def _refusal(error: Refused) -> RefusalView:
@@ -138,7 +138,7 @@ async def remove_node(context: Context, request: web.Request) -> web.StreamRespo
     """Remove a node from the cluster. This is refused while the node is alive and has runs."""
     name = request.match_info["name"]
     await await_write(context, context.services.remove_node(name))
-    return json_response(RemovalAnswer(name, **context.write_envelope))
+    return json_response(RemovalAnswer(name, **context.envelope_after_write))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:
@@ -156,7 +156,7 @@ async def join(context: Context, request: web.Request) -> web.StreamResponse:
     if body.token:
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
     membership = await await_write(context, context.services.join(body))
-    return json_response(replace(membership, **context.write_envelope))
+    return json_response(replace(membership, **context.envelope_after_write))
 
 
 def _check_may_join(context: Context, body: JoinBody) -> None:
@@ -166,7 +166,7 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
         if not caller.allows(Role.ADMIN):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {Role.ADMIN}")
         return
-    join_token = context.services.state.access.joins.get(body.token)
+    join_token = context.services.state.access.join_tokens.get(body.token)
     try:
         proof = base64.b64decode(body.proof, validate=True)
     except ValueError:
@@ -184,14 +184,14 @@ async def halt(context: Context, request: web.Request) -> web.StreamResponse:
     """Revert all faults and start no new ones. This works even without a quorum."""
     body = await parse_body(request, HaltBody)
     outcome = await context.services.halt(body.reason or "no reason given", body.id)
-    return json_response(replace(outcome, **context.write_envelope))
+    return json_response(replace(outcome, **context.envelope_after_write))
 
 
 async def resume(context: Context, request: web.Request) -> web.StreamResponse:
     """Lift the named halts, or all of them."""
     body = await parse_body(request, ResumeBody)
     lifted_halts = await await_write(context, context.services.resume(body.halts))
-    return json_response(ResumeAnswer(tuple(lifted_halts), **context.write_envelope))
+    return json_response(ResumeAnswer(tuple(lifted_halts), **context.envelope_after_write))
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
@@ -201,14 +201,14 @@ async def add_proxy(context: Context, request: web.Request) -> web.StreamRespons
     body = await parse_body(request, ProxyBody)
     tls_options = body.certificate, body.key, body.ca, body.client_certificate, body.tls
     proxy = await context.services.add_proxy(body.name, body.listen, body.upstream, *tls_options, cluster=body.cluster)
-    return json_response(proxy_view(context.services.name, proxy, context.write_envelope), status=201)
+    return json_response(proxy_view(context.services.name, proxy, context.envelope_after_write), status=201)
 
 
 async def remove_proxy(context: Context, request: web.Request) -> web.StreamResponse:
     """Stop a proxy."""
     name = request.match_info["name"]
     await context.services.remove_proxy(name)
-    return json_response(RemovalAnswer(name, **context.write_envelope))
+    return json_response(RemovalAnswer(name, **context.envelope_after_write))
 
 
 async def resolve_submission(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
@@ -228,7 +228,7 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
     submission = await context.validator_pool.validate_submission(
         caller_key(), DOCUMENT_SOURCE, document, body.scenarios
     )
-    orchestration = replace(submission.orchestration, mandate=body.mandate)
+    orchestration = replace(submission.orchestration, impersonation=body.mandate)
     schedule = None if submission.schedule is None else replace(submission.schedule, orchestration=orchestration)
     return orchestration, schedule
 
@@ -243,7 +243,7 @@ async def _control_unfinished_task(
 ) -> web.StreamResponse:
     await parse_body(request, EmptyBody)
     task = _task_id_from_path(context, request)
-    if task in context.services.state.finished:  # The state machine would only report an unknown task.
+    if task in context.services.state.finished_tasks:  # The state machine would only report an unknown task.
         status = find_task(context.services.state, task, context.now_ms()).status
         raise Conflict(
             f"the task {task} has ended ({status}), so it cannot be {past_participle}",
@@ -262,13 +262,13 @@ def _node_response(context: Context, name: str) -> web.StreamResponse:
     state = context.services.state
     if name not in state.nodes:
         raise node_not_found(name)
-    return json_response(node_view(context.services, state, state.nodes[name], context.write_envelope))
+    return json_response(node_view(context.services, state, state.nodes[name], context.envelope_after_write))
 
 
 def _task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
     view = find_task(context.services.state, task, context.now_ms())
     headers = {"Location": f"/api/v1/tasks/{task}"}
-    return json_response(replace(view, **context.write_envelope), status=status, headers=headers)
+    return json_response(replace(view, **context.envelope_after_write), status=status, headers=headers)
 
 
 async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
@@ -294,13 +294,15 @@ async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrc
         Refused: No node has the experiment any longer, or it contained secrets.
     """
     services = context.services
-    expected_fingerprint = decode_summary(services.state.finished[task]).fingerprint
+    expected_fingerprint = decode_summary(services.state.finished_tasks[task]).fingerprint
     local_record = await services.records.read(task)
     records = [local_record] if local_record is not None else []
     if local_record is None:
         peer_responses = await services.peers.query_all(f"report/{task}", {"asked": "true"}, {*services.state.nodes})
         records = [unpack(data, TaskRecord) for data in peer_responses.answers.values() if data]
-    orchestration = next((record.asked.task.orchestration for record in records if record.asked is not None), None)
+    orchestration = next(
+        (record.task_with_runs.task.orchestration for record in records if record.task_with_runs is not None), None
+    )
     if orchestration is None:
         raise Refused(f"no node has the experiment of the task {task} any longer", hint="run its file again")
     if fingerprint(orchestration) != expected_fingerprint:

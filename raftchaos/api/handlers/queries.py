@@ -74,7 +74,9 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     if view.exploration is not None and view.shed:
         record = await context.services.records.read(view.id)
         view = finished_task_view(
-            decode_summary(read.state.finished[view.id]), record.asked if record else None, context.now_ms()
+            decode_summary(read.state.finished_tasks[view.id]),
+            record.task_with_runs if record else None,
+            context.now_ms(),
         )
     return json_response(msgspec.structs.replace(view, **read.envelope))
 

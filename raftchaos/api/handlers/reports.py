@@ -88,7 +88,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
     local_record = await services.records.read(task)
     query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
     peer_responses = await services.peers.query_all(f"report/{task}", query, {*read.state.nodes, *view.targets})
-    summary = decode_summary(read.state.finished[task])
+    summary = decode_summary(read.state.finished_tasks[task])
     merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
     )
@@ -150,9 +150,9 @@ async def task_record(context: Context, request: web.Request) -> web.StreamRespo
     if until_ms:
         record = await records.read_unfinished(task, until_ms)
     else:
-        record = await records.read(task) if task in read.state.finished else None
+        record = await records.read(task) if task in read.state.finished_tasks else None
     if record is not None and request.query.get("asked") != "true":
-        record = replace(record, asked=None)
+        record = replace(record, task_with_runs=None)
     body = b"" if record is None else await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), pack, record)
     return web.Response(body=body, content_type="application/octet-stream")
 
@@ -166,7 +166,7 @@ def merge_report(
         name: The name of this node.
     """
     records, missing = _decode_records(name, local_record, peer_responses)
-    submission = next((record.asked for record in records if record.asked is not None), None)
+    submission = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
     spans = SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, summary.ended_ms)
     task = finished_task_view(summary, submission, now_ms)
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
@@ -178,7 +178,7 @@ def merge_interim_report(
 ) -> TaskReport:
     """Return the report of a running task up to `until_ms`."""
     records, missing = _decode_records(name, local_record, peer_responses)
-    submission = local_record.asked if local_record is not None else None
+    submission = local_record.task_with_runs if local_record is not None else None
     spans = (
         SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, until_ms, MAX_LIVE_SECONDS)
     )

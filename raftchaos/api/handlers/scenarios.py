@@ -14,12 +14,12 @@ from raftchaos.model.api.scenarios import Template, Templates
 
 async def templates(context: Context, request: web.Request) -> web.StreamResponse:
     """List the built-in experiment templates."""
-    return json_response(Templates(templates=await asyncio.to_thread(_load_templates), **context.write_envelope))
+    return json_response(Templates(templates=await asyncio.to_thread(_load_templates), **context.envelope_after_write))
 
 
 @lru_cache(1)
 def _load_templates() -> tuple[Template, ...]:
     return tuple(
-        Template(name, question, builtin_scenarios.text(name) or "")
-        for name, question in builtin_scenarios.questions().items()
+        Template(name, question, builtin_scenarios.read_yaml(name) or "")
+        for name, question in builtin_scenarios.descriptions().items()
     )

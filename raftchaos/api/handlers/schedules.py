@@ -57,11 +57,13 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     _, new_schedule = await resolve_submission(context, body)
     if new_schedule is None:
         raise UsageError("the document has no schedule", hint="POST /tasks runs it now")
-    new_schedule = replace(new_schedule, next_ms=next_due_ms(new_schedule.when, context.now_ms(), new_schedule.name))
+    new_schedule = replace(
+        new_schedule, next_due_ms=next_due_ms(new_schedule.timing, context.now_ms(), new_schedule.name)
+    )
     await await_write(context, context.services.execute(SaveSchedule(new_schedule)))
     state = context.services.state
     return json_response(
-        replace(_schedule_view(state.schedules[new_schedule.name], state), **context.write_envelope), status=201
+        replace(_schedule_view(state.schedules[new_schedule.name], state), **context.envelope_after_write), status=201
     )
 
 
@@ -87,7 +89,7 @@ async def delete_schedule(context: Context, request: web.Request) -> web.StreamR
     """Delete a schedule. Tasks that it has started continue."""
     name = request.match_info["name"]
     await await_write(context, context.services.execute(DropSchedule(name)))
-    return json_response(RemovalAnswer(name, **context.write_envelope))
+    return json_response(RemovalAnswer(name, **context.envelope_after_write))
 
 
 async def freezes(context: Context, request: web.Request) -> web.StreamResponse:
@@ -102,7 +104,9 @@ async def create_freeze(context: Context, request: web.Request) -> web.StreamRes
     new_freeze = Freeze(body.id or f"freeze-{secrets.token_hex(4)}", body.from_ms, body.to_ms, body.reason)
     await await_write(context, context.services.execute(AddFreeze(new_freeze)))
     return json_response(
-        Freezes(freezes=_freeze_views(context.services.state.freezes, context.now_ms()), **context.write_envelope),
+        Freezes(
+            freezes=_freeze_views(context.services.state.freezes, context.now_ms()), **context.envelope_after_write
+        ),
         status=201,
     )
 
@@ -111,17 +115,17 @@ async def delete_freeze(context: Context, request: web.Request) -> web.StreamRes
     """Delete a freeze."""
     name = request.match_info["id"]
     await await_write(context, context.services.execute(DropFreeze(name)))
-    return json_response(RemovalAnswer(name, **context.write_envelope))
+    return json_response(RemovalAnswer(name, **context.envelope_after_write))
 
 
 async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.StreamResponse:
     await parse_body(request, EmptyBody)
     stored_schedule = _find_schedule(context.services.state.schedules, request)
-    next_ms = next_due_ms(stored_schedule.when, context.now_ms(), stored_schedule.name)
+    next_ms = next_due_ms(stored_schedule.timing, context.now_ms(), stored_schedule.name)
     await await_write(context, context.services.execute(SuspendSchedule(stored_schedule.name, suspended, next_ms)))
     state = context.services.state
     return json_response(
-        replace(_schedule_view(state.schedules[stored_schedule.name], state), **context.write_envelope)
+        replace(_schedule_view(state.schedules[stored_schedule.name], state), **context.envelope_after_write)
     )
 
 
@@ -143,8 +147,8 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
     return ScheduleView(
         name=schedule.name,
         description=schedule.orchestration.description,
-        when=_describe_timing(schedule.when),
-        time_zone=schedule.when.time_zone,
+        when=_describe_timing(schedule.timing),
+        time_zone=schedule.timing.time_zone,
         policy=schedule.policy,
         suspended=schedule.suspended,
         upcoming_ms=upcoming,
@@ -158,17 +162,17 @@ def _task_outcome(state: ClusterState, task: str) -> str:
     """Return a task's verdict, its status if it is unfinished, or "" if the state no longer has it."""
     if task in state.tasks:
         return state.tasks[task].status
-    return decode_summary(state.finished[task]).verdict if task in state.finished else ""
+    return decode_summary(state.finished_tasks[task]).verdict if task in state.finished_tasks else ""
 
 
 def _upcoming_times(schedule: Schedule) -> Iterator[int]:
     """Yield the next start times. A random schedule reveals only the first, so that the others stay a surprise."""
-    due_ms = schedule.next_ms
-    for _ in range(1 if schedule.when.mean_seconds else _MAX_UPCOMING_TIMES):
+    due_ms = schedule.next_due_ms
+    for _ in range(1 if schedule.timing.mean_seconds else _MAX_UPCOMING_TIMES):
         if not due_ms:
             return
         yield due_ms
-        due_ms = next_due_ms(schedule.when, due_ms, schedule.name)
+        due_ms = next_due_ms(schedule.timing, due_ms, schedule.name)
 
 
 def _describe_timing(when: ScheduleTiming) -> str:

@@ -4,7 +4,7 @@ A proxy that is created disabled is *unbound*: it exists only in this collection
 the node. Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It
 becomes unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
 
-Clients may use names that are invalid on a node. `ProxyRecord.called` holds the client's name for such a proxy, and
+Clients may use names that are invalid on a node. `ProxyRecord.toxiproxy_name` holds the client's name for such a proxy, and
 `internal_proxy_name` returns the name that the node uses.
 """
 
@@ -207,7 +207,7 @@ class ProxyCollection:
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
             if (
-                len(self._faults.active_keys()) + sum(len(self._current_toxics(name)) for name in self._unbound)
+                len(self._faults.types_and_proxies()) + sum(len(self._current_toxics(name)) for name in self._unbound)
                 >= limits.MAX_TOXICS
             ):
                 raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
@@ -240,7 +240,7 @@ class ProxyCollection:
         """Return all proxies, bound or not, by the names that clients use."""
         bound = {}
         for record in self._proxies.proxies():
-            name = record.called or record.name
+            name = record.toxiproxy_name or record.name
             bound[name] = ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
         return {**self._unbound, **bound}
 
@@ -251,12 +251,12 @@ class ProxyCollection:
         at every start must therefore be able to create such a proxy again.
         """
         record = self._proxies.proxy(internal_proxy_name(name))
-        return record is not None and record.called == name and name not in self._bound_since_start
+        return record is not None and record.toxiproxy_name == name and name not in self._bound_since_start
 
     def _find(self, name: str) -> ProxyDefinition | None:
         """Return the proxy that clients know by this name, if there is one."""
         record = self._proxies.proxy(internal_proxy_name(name))
-        if record is None or (record.called or record.name) != name:
+        if record is None or (record.toxiproxy_name or record.name) != name:
             return self._unbound.get(name)
         return ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
 
@@ -281,7 +281,7 @@ class ProxyCollection:
         """Return the toxics of a proxy, after dropping those that the peer has reverted."""
         toxics = self._toxics.setdefault(proxy, {})
         if proxy not in self._unbound:
-            active_keys = self._faults.active_keys()
+            active_keys = self._faults.types_and_proxies()
             for name in [name for name, toxic in toxics.items() if toxic.key not in active_keys]:
                 del toxics[name]
         return toxics
@@ -293,7 +293,7 @@ class ProxyCollection:
         return toxic
 
     def _is_enabled(self, proxy: str) -> bool:
-        return self._disabling_fault_keys.get(proxy) not in self._faults.active_keys()
+        return self._disabling_fault_keys.get(proxy) not in self._faults.types_and_proxies()
 
     async def _apply_toxic(self, proxy: str, toxic: Toxic) -> Json:
         """Store a toxic, and inject or update its fault unless the proxy is unbound."""
@@ -305,7 +305,7 @@ class ProxyCollection:
         ):
             reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, but {text_attributes[0]} has one"
             raise Refused(f"{reason}; this API has no authentication, so use `raftchaos fault inject`")
-        if toxic.key in self._faults.active_keys():
+        if toxic.key in self._faults.types_and_proxies():
             await self._faults.replace_all(toxic.key, toxic.faults())
         elif proxy not in self._unbound:
             key = await self._faults.inject(toxic.name, internal_proxy_name(proxy), toxic.faults())

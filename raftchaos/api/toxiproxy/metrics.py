@@ -33,7 +33,7 @@ _COUNTERS = (
 )
 
 
-def exposition(proxies: Iterable[ProxyRecord]) -> str:
+def render_metrics(proxies: Iterable[ProxyRecord]) -> str:
     """Return the metrics of the proxies. A proxy has no samples while the data plane is down."""
     proxy_list = list(proxies)
     return "".join(line for counter in _COUNTERS for line in _family_lines(counter, proxy_list))
@@ -48,7 +48,7 @@ def _family_lines(counter: _ByteCounter, proxies: list[ProxyRecord]) -> Iterator
             labels = {
                 "direction": direction,
                 "listener": proxy.listen,
-                "proxy": proxy.called or proxy.name,
+                "proxy": proxy.toxiproxy_name or proxy.name,
                 "upstream": proxy.upstream,
             }
             label_text = ",".join(f'{key}="{_escape_label(text)}"' for key, text in labels.items())

@@ -17,7 +17,7 @@ from raftchaos.api.auth import check_same_origin
 from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
-from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, exposition
+from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
@@ -121,7 +121,7 @@ class ToxiproxyServer:
         return web.Response(text=text, headers={"Content-Type": "application/json;charset=utf-8"})
 
     async def _metrics(self, request: web.Request) -> web.Response:
-        text = exposition(await self._collection.proxies_with_counters())
+        text = render_metrics(await self._collection.proxies_with_counters())
         return web.Response(body=text.encode(), headers={"Content-Type": CONTENT_TYPE})
 
     async def _reset(self, request: web.Request) -> web.Response:

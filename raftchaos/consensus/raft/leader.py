@@ -17,7 +17,7 @@ logger = logging.getLogger(__name__)
 
 MAX_UNCOMMITTED_ENTRIES: Final = 4 * limits.MAX_PROPOSALS_IN_FLIGHT
 MAX_UNCOMMITTED_BYTES: Final = limits.LOG_BYTES_BEFORE_SNAPSHOT // 2
-STALLED_DISK: Final = 5.0
+DISK_STALL_SECONDS: Final = 5.0
 """Seconds that a leader waits for one sync of its log before it hands over. Busy disks often take a second or two."""
 
 
@@ -123,16 +123,18 @@ class Leader:
         self._transfer_requested = bool(outgoing)
 
     def hand_over_if_disk_is_stalled(self) -> None:
-        """Ask another voter to take over if this leader's log has not been synced for `STALLED_DISK` seconds."""
+        """Ask another voter to take over if this leader's log has not been synced for `DISK_STALL_SECONDS` seconds."""
         state = self._state
         if state.journal.is_synced or state.journal.stable_index != self._stable_index:
             self._stable_index = state.journal.stable_index
             self._disk_progress_at = now()
-        if now() - self._disk_progress_at < STALLED_DISK:
+        if now() - self._disk_progress_at < DISK_STALL_SECONDS:
             return
         self._disk_progress_at = now()
         successor = self.best_successor()
         if successor is not None:
-            logger.warning("the log has not been synced for %g s: asking %s to take over", STALLED_DISK, successor)
+            logger.warning(
+                "the log has not been synced for %g s: asking %s to take over", DISK_STALL_SECONDS, successor
+            )
             # The library would refuse, because it cannot know that the successor has the unsynced entries.
             state.send(successor, {"type": "timeout_now"})

@@ -51,7 +51,7 @@ class Refusal(Struct, frozen=True, tag="refused"):
     """The answer of a side that does not accept the connection."""
 
     reason: str
-    configuration: int = 0
+    configuration_index: int = 0
     """The index of the configuration on which the refusal is based."""
 
 
@@ -77,7 +77,7 @@ def parse_hello(body: bytes) -> Hello:
     """
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
     if isinstance(greeting, Refusal):
-        raise HandshakeRefused(greeting.reason[:200], greeting.configuration)
+        raise HandshakeRefused(greeting.reason[:200], greeting.configuration_index)
     try:
         parse_address(greeting.identity.address)
     except UsageError as error:

@@ -32,8 +32,8 @@ CONNECT_TIMEOUT: Final = 0.25
 """Seconds to establish a plain TCP connection. Retrying beats waiting a second for the kernel to repeat the SYN."""
 HANDSHAKE_TIMEOUT: Final = 1.0
 """Seconds for a TLS connection, and again for the hello."""
-FIRST_RETRY: Final = 0.05
-LONGEST_RETRY: Final = 0.4
+INITIAL_RETRY_DELAY: Final = 0.05
+MAX_RETRY_DELAY: Final = 0.4
 LOWER_NAME_DELAY: Final = 1.0
 """Of two peers, the one whose name sorts last connects.
 
@@ -211,7 +211,7 @@ class TcpNetwork:
             self._connect_tasks[name] = asyncio.get_running_loop().create_task(self._stay_connected(name))
 
     async def _stay_connected(self, name: str) -> None:
-        backoff = Backoff(FIRST_RETRY, LONGEST_RETRY)
+        backoff = Backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY)
         delay = LOWER_NAME_DELAY if self.identity.name < name else 0.0
         await asyncio.sleep(delay)
         while True:
@@ -317,14 +317,14 @@ class TcpNetwork:
             raise
         handshake.check_compatible(hello, self.identity)
         self._check_certificate(connection, hello.identity.name, hello.identity.directory_id)
-        if self._tls is not None and self._tls.revoked(hello.identity.directory_id):
+        if self._tls is not None and self._tls.is_revoked(hello.identity.directory_id):
             raise HandshakeRefused(handshake.NOT_A_MEMBER)
         return hello
 
     def _check_certificate(self, connection: Connection, name: str, directory_id: str | None) -> None:
         if self._tls is None:
             return
-        if problem := self._tls.misnamed(connection.certificate, self.identity.cluster_id, name, directory_id):
+        if problem := self._tls.identity_mismatch(connection.certificate, self.identity.cluster_id, name, directory_id):
             raise HandshakeRefused(problem)
 
     def _admit(self, connection: Connection, peer: PeerIdentity) -> None:

@@ -71,16 +71,16 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
     if problem:
         return results.refuse(results.USAGE, problem)
     now_ms = transaction.context.wall_ms
-    tokens = {key: token for key, token in transaction.access.joins.items() if key != command.id}
+    tokens = {key: token for key, token in transaction.access.join_tokens.items() if key != command.id}
     valid_ids = [key for key, token in tokens.items() if token.expires_ms > now_ms]
     if len(valid_ids) >= limits.MAX_JOIN_TOKENS:
         return results.refuse(results.REFUSED, f"there are already {len(valid_ids)} join tokens, which is the maximum")
     _evict_expired_tokens(tokens, limits.MAX_JOIN_TOKENS)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = JoinToken(
-        command.id, command.key, now_ms, expires_ms, command.single, "", "", _caller_name(transaction)
+        command.id, command.key, now_ms, expires_ms, command.is_single_use, "", "", _caller_name(transaction)
     )
-    transaction.access = replace(transaction.access, joins=tokens)
+    transaction.access = replace(transaction.access, join_tokens=tokens)
     transaction.emit(EventType.TOKEN_CREATED, {"id": command.id, "name": "", "role": "join", "expiresMs": expires_ms})
     return results.ok(expires=expires_ms)
 
@@ -103,7 +103,7 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
         for token in matching:
             transaction.emit(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
         for task in [transaction.tasks[key] for key in sorted(transaction.tasks)]:
-            if task.token in revoked_ids and task.status is not TaskStatus.REVERTING:
+            if task.token_id in revoked_ids and task.status is not TaskStatus.REVERTING:
                 explanation = Explanation.of(None, SubmitterTokenRevoked(task.submitted_by))
                 wind_down(
                     transaction,
@@ -114,9 +114,9 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
                     run_reasons.CANCELLED,
                 )
         return results.ok(id=matching[-1].id)
-    if id_or_name in access.joins:
+    if id_or_name in access.join_tokens:
         transaction.access = replace(
-            access, joins={key: token for key, token in access.joins.items() if key != id_or_name}
+            access, join_tokens={key: token for key, token in access.join_tokens.items() if key != id_or_name}
         )
         transaction.emit(EventType.TOKEN_REVOKED, {"id": id_or_name, "name": ""})
         return results.ok(id=id_or_name)
@@ -129,22 +129,27 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
 
 def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken) -> CommandResult:
     """Validate the join token that a peer has presented, and record its use. Expiry uses the log entry's time."""
-    token = transaction.access.joins.get(command.id)
+    token = transaction.access.join_tokens.get(command.id)
     hint = "make a new one with `raftchaos token create --join`"
     if token is None:
         return results.refuse(results.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=hint)
     if transaction.context.wall_ms >= token.expires_ms:
         return results.refuse(results.UNAUTHENTICATED, "the join token has expired", hint=hint)
-    if token.single and (token.spent_by, token.spent_directory) not in (("", ""), (command.name, command.directory)):
+    if token.is_single_use and (token.used_by, token.used_by_directory) not in (
+        ("", ""),
+        (command.name, command.directory),
+    ):
         return results.refuse(
             results.UNAUTHENTICATED,
-            f"the join token was valid for one peer, and {token.spent_by} has used it",
+            f"the join token was valid for one peer, and {token.used_by} has used it",
             hint=hint,
         )
     if not is_name(command.name) or not 0 < len(command.directory) <= 2 * limits.MAX_NAME_LENGTH:
         return results.refuse(results.USAGE, "invalid node name or data directory id")
-    used_token = replace(token, spent_by=command.name, spent_directory=command.directory)
-    transaction.access = replace(transaction.access, joins={**transaction.access.joins, command.id: used_token})
+    used_token = replace(token, used_by=command.name, used_by_directory=command.directory)
+    transaction.access = replace(
+        transaction.access, join_tokens={**transaction.access.join_tokens, command.id: used_token}
+    )
     return results.ok()
 
 
@@ -157,13 +162,13 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
     access = transaction.access
     authority = TrustedAuthority(command.fingerprint, command.certificate)
     event_data = {"fingerprint": command.fingerprint, "change": "trusted"}
-    if command.only or not access.authorities:
+    if command.replaces_all or not access.authorities:
         transaction.access = replace(
             access, authorities={authority.fingerprint: authority}, signer=authority.fingerprint
         )
         # Replacing a CA invalidates the join tokens and node identities. If there was no CA before, they are kept.
         if access.authorities:
-            transaction.access = replace(transaction.access, joins={}, identities={})
+            transaction.access = replace(transaction.access, join_tokens={}, identities={})
         transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
         return results.ok(existing=False)
     if command.fingerprint in access.authorities:
@@ -192,7 +197,7 @@ def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandRe
             results.REFUSED, f"this CA is not trusted by {results.join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
         )
     # Each join token contains the fingerprint of the old signer, so all of them become invalid.
-    transaction.access = replace(access, signer=command.fingerprint, joins={})
+    transaction.access = replace(access, signer=command.fingerprint, join_tokens={})
     transaction.emit(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
     return results.ok()
 
@@ -227,7 +232,7 @@ def report_identity(transaction: Transaction, command: commands.ReportIdentity) 
             results.NOT_FOUND, f"this incarnation of {results.quoted(command.name)} is not registered"
         )
     trusted_fingerprints = set(transaction.access.authorities)
-    trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusts)))
+    trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusted_fingerprints)))
     issuer = command.issuer if command.issuer in trusted_fingerprints else ""
     identity = NodeIdentity(command.name, trusts, issuer, admitted_key(transaction, command.name))
     transaction.access = replace(
@@ -239,7 +244,7 @@ def report_identity(transaction: Transaction, command: commands.ReportIdentity) 
 def admitted_key(transaction: Transaction, name: str) -> str:
     """Return the hash of the key with which a node was admitted, or an empty string."""
     identity = transaction.access.identities.get(name)
-    return identity.key if identity is not None else ""
+    return identity.key_hash if identity is not None else ""
 
 
 def pin_key(transaction: Transaction, name: str, key: str) -> None:
@@ -251,12 +256,12 @@ def pin_key(transaction: Transaction, name: str, key: str) -> None:
 
 def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
     """Revoke the certificates of a removed node, starting at the current log index."""
-    revoked = dict(transaction.access.revoked)
+    revoked = dict(transaction.access.revoked_directories)
     while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
     revoked[directory] = transaction.context.index
     identities = {key: identity for key, identity in transaction.access.identities.items() if key != name}
-    transaction.access = replace(transaction.access, revoked=revoked, identities=identities)
+    transaction.access = replace(transaction.access, revoked_directories=revoked, identities=identities)
 
 
 def _name_taken_hint(name: str) -> str:
@@ -265,7 +270,7 @@ def _name_taken_hint(name: str) -> str:
 
 def _node_trusts(transaction: Transaction, name: str, fingerprint: str) -> bool:
     identity = transaction.access.identities.get(name)
-    return identity is not None and fingerprint in identity.trusts
+    return identity is not None and fingerprint in identity.trusted_fingerprints
 
 
 def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str) -> bool:

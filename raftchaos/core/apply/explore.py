@@ -31,7 +31,7 @@ def record_findings(transaction: Transaction, command: commands.RecordFindings) 
     if task is None:
         return results.task_not_found(command.id)
     exploration = task.orchestration.explore
-    exploration_state = task.searched
+    exploration_state = task.exploration_progress
     if exploration is None or any(index >= len(exploration.candidates) for index in _candidate_indexes(findings)):
         return results.refuse(results.REFUSED, f"the findings refer to faults that the task {task.id} does not explore")
     if (size := len(pack(findings))) > limits.MAX_FINDINGS_BYTES:
@@ -44,10 +44,10 @@ def record_findings(transaction: Transaction, command: commands.RecordFindings) 
             data = {"faults": [str(exploration.candidates[index]) for index in spot.faults]}
             transaction.emit(EventType.WEAK_SPOT_FOUND, {**data, "endpoints": list(spot.endpoints)}, task=task.id)
     if findings.turn is not None:
-        exploration_state = replace(exploration_state, last_turn=findings.turn, turn_ended_ms=0)
-    elif exploration_state.findings.turn is not None and task.final is None and not exploration_state.over:
-        exploration_state = replace(exploration_state, turn_ended_ms=transaction.context.wall_ms)
-    transaction.tasks.put(task.id, replace(task, searched=replace(exploration_state, findings=findings)))
+        exploration_state = replace(exploration_state, last_global_fault=findings.turn, global_fault_ended_ms=0)
+    elif exploration_state.findings.turn is not None and task.final_status is None and not exploration_state.end_reason:
+        exploration_state = replace(exploration_state, global_fault_ended_ms=transaction.context.wall_ms)
+    transaction.tasks.put(task.id, replace(task, exploration_progress=replace(exploration_state, findings=findings)))
     return results.ok(task=task.id)
 
 
@@ -66,14 +66,16 @@ def end_search(transaction: Transaction, command: commands.EndSearch) -> Command
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
-    if task.searched.over:
+    if task.exploration_progress.end_reason:
         return results.ok(task=task.id, existing=True)
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or is not an exploration")
     reason = results.clip(command.reason, limits.MAX_RUN_REASON_BYTES)
     exploration_state = replace(
-        task.searched, over=reason, absent=absent_proxies(task.orchestration.explore, transaction.runs_of(task.id))
+        task.exploration_progress,
+        end_reason=reason,
+        absent_proxies=absent_proxies(task.orchestration.explore, transaction.runs_of(task.id)),
     )
-    transaction.tasks.put(task.id, replace(task, searched=exploration_state))
+    transaction.tasks.put(task.id, replace(task, exploration_progress=exploration_state))
     stop_runs(transaction, task.id, command.kind, reason)
     return results.ok(task=task.id)

@@ -49,12 +49,12 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
         return results.refuse(results.USAGE, problem)
     existing = transaction.nodes.get(command.name)
     if existing is not None:
-        if existing.directory != command.directory:
+        if existing.data_directory_id != command.directory:
             return _name_taken(command.name)
         if admitted_key(transaction, command.name) != command.key:
             return _key_mismatch(command.name)
         return results.ok(existing=True)
-    if command.directory in transaction.access.revoked:
+    if command.directory in transaction.access.revoked_directories:
         return results.refuse(
             results.REFUSED,
             f"the data directory of {command.name} belonged to a node that was removed",
@@ -65,7 +65,7 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
     node = Node(
         name=command.name,
         incarnation=0,
-        directory=command.directory,
+        data_directory_id=command.directory,
         raft_address=command.raft_address,
         api_address=command.api_address,
         status=NodeStatus.FAILED,
@@ -89,7 +89,7 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
             return results.refuse(
                 results.REFUSED, f"the cluster has {len(transaction.nodes)} nodes, which is the maximum"
             )
-    elif existing.directory != command.directory:
+    elif existing.data_directory_id != command.directory:
         return _name_taken(command.name)
     elif existing.incarnation >= command.incarnation:
         if existing.incarnation == command.incarnation:
@@ -102,7 +102,7 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
     node = _build_node(command, existing)
     if existing is not None and existing.incarnation:
         now_ms = transaction.context.wall_ms
-        node = replace(node, troubles=_updated_troubles(existing, now_ms, run_reasons.RESTARTED, now_ms))
+        node = replace(node, incidents=_updated_troubles(existing, now_ms, run_reasons.PEER_RESTARTED, now_ms))
     receiver_names = outbox.receiver_names(
         [*(other for name, other in transaction.nodes.items() if name != node.name), node]
     )
@@ -133,12 +133,16 @@ def update_proxies(transaction: Transaction, command: commands.UpdateProxies) ->
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return _incarnation_not_found(command.name, command.incarnation)
-    name_lists = command.proxies, command.called
+    name_lists = command.proxies, command.recently_used_proxies
     if not all(len(names) <= limits.MAX_PROXIES and all(map(is_proxy_name, names)) for names in name_lists):
         return results.refuse(
             results.USAGE, f"a proxy name is invalid, or there are more than {limits.MAX_PROXIES} proxies"
         )
-    updated = replace(node, proxies=tuple(sorted(set(command.proxies))), called=tuple(sorted(set(command.called))))
+    updated = replace(
+        node,
+        proxies=tuple(sorted(set(command.proxies))),
+        recently_used_proxies=tuple(sorted(set(command.recently_used_proxies))),
+    )
     extra_bytes = admission.max_node_bytes(updated) - admission.max_node_bytes(node)
     if extra_bytes > 0 and extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(results.REFUSED, "the replicated state has no space for more proxies")
@@ -217,7 +221,7 @@ def drain_node(transaction: Transaction, command: commands.DrainNode) -> Command
 def remove_node(transaction: Transaction, command: commands.RemoveNode) -> CommandResult:
     """Remove a node from the registry, which frees its name for a new peer."""
     node = transaction.nodes.get(command.name)
-    if node is None or command.directory not in ("", node.directory):
+    if node is None or command.directory not in ("", node.data_directory_id):
         return _node_not_found(command.name)
     live_runs = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
     if live_runs:
@@ -229,7 +233,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
     if len(transaction.nodes) == 1:
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
-    revoke_node(transaction, node.name, node.directory)
+    revoke_node(transaction, node.name, node.data_directory_id)
     for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
         transaction.unreverted.drop(key)
     for key in sorted(transaction.runs):
@@ -245,7 +249,7 @@ def _build_node(command: commands.RegisterNode, existing: Node | None) -> Node:
     return Node(
         name=command.name,
         incarnation=command.incarnation,
-        directory=command.directory,
+        data_directory_id=command.directory,
         raft_address=command.raft_address,
         api_address=command.api_address,
         drained=existing.drained if existing else False,
@@ -298,7 +302,9 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
     for key in sorted(transaction.runs):
         run = transaction.runs[key]
         if run.node == node.name and run.live and run.incarnation < node.incarnation:
-            transaction.transition_run(run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.RESTARTED)
+            transaction.transition_run(
+                run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.PEER_RESTARTED
+            )
     for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
         transaction.unreverted.drop(key)
 
@@ -306,13 +312,14 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
 def _updated_troubles(node: Node, now_ms: int, new_incident: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
     """Return a node's recent incidents, with any open one ended at `now_ms` and `new_incident` added if set."""
     ended_incidents = tuple(
-        incident if incident.until_ms else replace(incident, until_ms=now_ms) for incident in node.troubles
+        incident if incident.until_ms else replace(incident, until_ms=now_ms) for incident in node.incidents
     )
     if not new_incident:
         return ended_incidents
-    return (*ended_incidents, NodeIncident(new_incident, now_ms, until_ms, called=bool(node.called)))[
-        -limits.MAX_NODE_TROUBLES :
-    ]
+    return (
+        *ended_incidents,
+        NodeIncident(new_incident, now_ms, until_ms, had_clients=bool(node.recently_used_proxies)),
+    )[-limits.MAX_NODE_PROBLEMS :]
 
 
 def _set_status(
@@ -323,7 +330,9 @@ def _set_status(
     troubles: tuple[NodeIncident, ...],
     **changes: Any,
 ) -> None:
-    transaction.nodes.put(node.name, replace(node, status=status, reasons=status_reasons, troubles=troubles, **changes))
+    transaction.nodes.put(
+        node.name, replace(node, status=status, reasons=status_reasons, incidents=troubles, **changes)
+    )
     data = {"from": str(node.status), "to": str(status), "drained": node.drained, "reasons": list(status_reasons)}
     transaction.emit(EventType.NODE_STATUS, data, node=node.name)
 

@@ -48,7 +48,7 @@ def enqueue_notices(transaction: Transaction) -> None:
         notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
             notice = _with_explanation(
-                notice, task_summary.decode_summary(transaction.finished[event.task]).explanation
+                notice, task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
             )
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
@@ -60,7 +60,7 @@ def drop_unknown_receivers(transaction: Transaction) -> None:
     """Stop waiting for receivers that no registered node has anymore."""
     registered = frozenset(receiver_names(transaction.nodes.values()))
     for notice in list(transaction.notices.values()):
-        _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name in registered))
+        _set_waiting(transaction, notice, tuple(name for name in notice.pending_receivers if name in registered))
 
 
 def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
@@ -68,8 +68,10 @@ def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> Co
     count = 0
     for key in command.ids[: limits.MAX_PENDING_NOTICES]:
         notice = transaction.notices.get(key)
-        if notice is not None and command.notifier in notice.waiting:
-            _set_waiting(transaction, notice, tuple(name for name in notice.waiting if name != command.notifier))
+        if notice is not None and command.notifier in notice.pending_receivers:
+            _set_waiting(
+                transaction, notice, tuple(name for name in notice.pending_receivers if name != command.notifier)
+            )
             count += 1
     return ok(delivered=count)
 
@@ -77,8 +79,8 @@ def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> Co
 def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:
     if not waiting:
         transaction.notices.drop(notice.id)
-    elif waiting != notice.waiting:
-        transaction.notices.put(notice.id, replace(notice, waiting=waiting))
+    elif waiting != notice.pending_receivers:
+        transaction.notices.put(notice.id, replace(notice, pending_receivers=waiting))
 
 
 def _notice_kind(event: Event) -> NoticeKind | None:
@@ -103,8 +105,8 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
         reason=clip(str(data["reason"]), limits.MAX_NOTICE_REASON_BYTES),
-        by=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
-        waiting=names,
+        caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
+        pending_receivers=names,
     )
 
 

@@ -67,8 +67,8 @@ def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.Om
     if task.status is TaskStatus.PENDING:
         started_ms = task.started_ms or transaction.context.wall_ms
         transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
-    elif not omitted and task.resting_ms:
-        transaction.tasks.put(task.id, replace(task, resting_ms=0))
+    elif not omitted and task.awaiting_health_since_ms:
+        transaction.tasks.put(task.id, replace(task, awaiting_health_since_ms=0))
     for run_id, seconds in planned.items():
         planned_ms = transaction.context.wall_ms
         run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
@@ -106,7 +106,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     if wait_reason:
         # Recording the request keeps the planner from skipping a run that a node is waiting for.
         waiting_run = replace(
-            run, asked_ms=transaction.context.wall_ms, reason=results.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
+            run, deferred_ms=transaction.context.wall_ms, reason=results.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
         )
         transaction.runs.put(run.id, waiting_run)
         return results.refuse(results.REFUSED, wait_reason, retryable=True)
@@ -202,7 +202,7 @@ def _check_start_request(
         )
     if transaction.halts:
         return results.refuse(results.HALTED, "the cluster is halted")
-    if node is None or (node.incarnation, node.directory) != (command.incarnation, command.directory):
+    if node is None or (node.incarnation, node.data_directory_id) != (command.incarnation, command.directory):
         return results.refuse(
             results.REFUSED,
             f"this incarnation of {results.clip(command.node, _MAX_QUOTED_NODE_BYTES)} is not registered",

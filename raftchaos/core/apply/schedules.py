@@ -40,7 +40,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
         return results.refuse(
             results.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
         )
-    if existing is None and not schedule.next_ms:  # An existing schedule may already have had its only firing.
+    if existing is None and not schedule.next_due_ms:  # An existing schedule may already have had its only firing.
         message = f"the schedule {schedule.name} would never run: its only start time is in the past"
         return results.refuse(results.REFUSED, message, hint="choose a time in the future")
     orchestration = schedule.orchestration
@@ -48,7 +48,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
     refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
     if refusals:
         return refusals[0]
-    schedule = _rescheduled(transaction, schedule, schedule.next_ms, owner=transaction.context.caller)
+    schedule = _rescheduled(transaction, schedule, schedule.next_due_ms, owner=transaction.context.caller)
     extra_bytes = admission.max_schedule_bytes(schedule) - (
         0 if existing is None else admission.max_schedule_bytes(existing)
     )
@@ -58,7 +58,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
         )
     firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
-    return results.ok(schedule=schedule.name, nextMs=schedule.next_ms)
+    return results.ok(schedule=schedule.name, nextMs=schedule.next_due_ms)
 
 
 def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
@@ -85,7 +85,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
         return _schedule_not_found(command.name)
-    if schedule.suspended or schedule.next_ms != command.at_ms:
+    if schedule.suspended or schedule.next_due_ms != command.at_ms:
         return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
@@ -140,13 +140,13 @@ def _record_firing(
 def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, owner: Caller | None = None) -> Schedule:
     """Return the schedule with its next due time and, if one is given, its new owner."""
     if owner is not None:
-        schedule = replace(schedule, saved_by=owner.name, by_token=bool(owner.token), token=owner.token)
-    return replace(schedule, next_ms=next_ms, planned_ms=transaction.context.wall_ms)
+        schedule = replace(schedule, saved_by=owner.name, saved_with_token=bool(owner.token), token_id=owner.token)
+    return replace(schedule, next_due_ms=next_ms, planned_ms=transaction.context.wall_ms)
 
 
 def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
     """Return why the owner's token no longer allows the schedule to start tasks, or an empty string."""
-    if not schedule.by_token or is_token_valid(transaction, schedule.token):
+    if not schedule.saved_with_token or is_token_valid(transaction, schedule.token_id):
         return ""
     remedy = f"an operator can resume the schedule with `raftchaos schedule resume {schedule.name}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"

@@ -69,11 +69,11 @@ def submit_task(
         return refusal
     caller = transaction.context.caller
     if schedule:
-        task = replace(task, submitted_by=schedule.saved_by, token=schedule.token)
+        task = replace(task, submitted_by=schedule.saved_by, token_id=schedule.token_id)
     elif caller:
-        task = replace(task, submitted_by=caller.name, token=caller.token)
+        task = replace(task, submitted_by=caller.name, token_id=caller.token)
     _, leader, _ = transaction.leadership
-    task = replace(task, led_by=leader)
+    task = replace(task, leader_at_submission=leader)
     if orchestration.require_approval and task.targets:
         task = replace(task, status=TaskStatus.AWAITING_APPROVAL)
     transaction.tasks.put(task.id, task)
@@ -101,7 +101,7 @@ def approve_task(transaction: Transaction, command: commands.ApproveTask) -> Com
     if task.status is not TaskStatus.AWAITING_APPROVAL:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and is not waiting for approval")
     approver = transaction.context.caller.name if transaction.context.caller else ""
-    impersonation = task.orchestration.mandate
+    impersonation = task.orchestration.impersonation
     if approver in ("", task.submitted_by, impersonation and impersonation.user):
         return results.refuse(
             results.REFUSED,
@@ -124,9 +124,9 @@ def cancel_task(transaction: Transaction, command: commands.CancelTask) -> Comma
     if task is None:
         return existing_task_result(transaction, command.id) or results.task_not_found(command.id)
     if task.status is TaskStatus.REVERTING:
-        if task.final is TaskStatus.ABORTED:  # Canceling an aborted task skips the wait for recovery.
+        if task.final_status is TaskStatus.ABORTED:  # Canceling an aborted task skips the wait for recovery.
             transaction.tasks.put(
-                task.id, replace(task, recovering_ms=task.recovering_ms or transaction.context.wall_ms)
+                task.id, replace(task, recovering_since_ms=task.recovering_since_ms or transaction.context.wall_ms)
             )
     else:
         explanation = Explanation.of(None, CancelRequested(results.clip(command.reason, limits.MAX_REASON_LENGTH)))
@@ -143,7 +143,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
         return results.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is TaskStatus.AWAITING_APPROVAL:
         return results.refuse(results.REFUSED, f"the task {task.id} has not begun: it is waiting for approval")
-    if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hooks_at is HookAt.END:
+    if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hook_phase is HookAt.END:
         return _already_ending(task)
     runs = transaction.runs_of(task.id)
     interrupted_runs = sum(1 for run in runs if run.reason == run_reasons.PAUSED or not run.ended)
@@ -156,7 +156,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the resumed runs ({extra_bytes} more bytes)"
         )
-    transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved + extra_bytes)
+    transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved_bytes + extra_bytes)
     stop_runs(transaction, task.id, command.kind, run_reasons.PAUSED)
     return results.ok(task=task.id, status=str(TaskStatus.PAUSED))
 
@@ -199,25 +199,27 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
         task,
         orchestration=replace(task.orchestration, steps=steps),
         targets=tuple(sorted({*task.targets, *(node for step in steps for node in step.nodes)})),
-        pods_ms=command.ended_ms,
-        iteration=progress.iteration,
+        pods_refreshed_after_ms=command.ended_ms,
+        pods_iteration=progress.iteration,
     )
     # The existing runs stay, and each node may still get its full number of attempts.
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
-    extra_bytes = max(admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved, 0)
+    extra_bytes = max(
+        admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved_bytes, 0
+    )
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the new runs ({extra_bytes} more bytes)"
         )
-    transaction.tasks.put(task.id, replace(updated, reserved=task.reserved + extra_bytes))
+    transaction.tasks.put(task.id, replace(updated, reserved_bytes=task.reserved_bytes + extra_bytes))
     return results.ok(task=task.id)
 
 
 def _already_ending(task: Task) -> CommandResult:
-    awaited = "its end hooks" if task.hooks_at is HookAt.END else "its service to recover"
+    awaited = "its end hooks" if task.hook_phase is HookAt.END else "its service to recover"
     message = f"the faults of the task {task.id} are already reverted; the task is only waiting for {awaited}"
-    if task.final is not None:
-        message = f"the task {task.id} is ending as {task.final}"
+    if task.final_status is not None:
+        message = f"the task {task.id} is ending as {task.final_status}"
     return results.refuse(results.REFUSED, message, hint=InspectWith(f"raftchaos task watch {task.id}", "how it ends"))
 
 
@@ -228,14 +230,14 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
         return results.task_not_found(command.id)
     if task.status is TaskStatus.REVERTING:
         return results.ok(task=task.id, existing=True)
-    if command.final not in WIND_DOWN_STATUSES:
-        return results.refuse(results.USAGE, f"{results.quoted(command.final)} is not a final task status")
+    if command.final_status not in WIND_DOWN_STATUSES:
+        return results.refuse(results.USAGE, f"{results.quoted(command.final_status)} is not a final task status")
     run_reason = run_reasons.for_category(command.explanation.category)
-    wind_down(transaction, task, command.kind, TaskStatus(command.final), command.explanation, run_reason)
+    wind_down(transaction, task, command.kind, TaskStatus(command.final_status), command.explanation, run_reason)
     return results.ok(task=task.id)
 
 
-def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep) -> CommandResult:
+def record_step_evaluation(transaction: Transaction, command: commands.RecordStepEvaluation) -> CommandResult:
     """Record how the service fared under a step.
 
     A *stage* is a step that is expected to break the service sometimes, as part of a search. If a stage does, its
@@ -253,25 +255,29 @@ def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep
         runs = [run for run in runs if run.id.step == command.step and run.survival is None]
         task, command = record_evaluated_set(task, runs, command)
         # Users are affected, so revert the faults even if something else may have broken the service.
-        ends_stage = ends_stage or (command.rest and any(run.live for run in runs))
+        ends_stage = ends_stage or (command.needs_recovery and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
-            is_complete = run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == run_reasons.REPLACED
+            is_complete = (
+                run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == run_reasons.TARGET_REPLACED
+            )
             reason = run_reasons.STAGE_BROKE_SERVICE if ends_stage and is_complete else run.reason
             transaction.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
     evaluation = replace(
-        task.judged,
-        unknown=task.judged.unknown or command.doubt,
-        probes=_add_probe_counts(task, command.under),
-        broke_in=task.judged.broke_in or command.broke_in,
+        task.evaluation,
+        inconclusive_reason=task.evaluation.inconclusive_reason or command.inconclusive_reason,
+        probes=_add_probe_counts(task, command.probe_counts),
+        breach=task.evaluation.breach or command.breach_location,
     )
-    resting_ms = task.resting_ms
-    if command.rest:
+    resting_ms = task.awaiting_health_since_ms
+    if command.needs_recovery:
         # The time to recover counts from the end of the faults, not from this evaluation.
         now_ms = transaction.context.wall_ms
         faults_ended_ms = max((run.ended_ms or now_ms for run in runs if run.active_ms), default=now_ms)
         resting_ms = max(resting_ms, faults_ended_ms)
-    transaction.tasks.put(task.id, replace(task, judged=abridge_evaluation(evaluation), resting_ms=resting_ms))
+    transaction.tasks.put(
+        task.id, replace(task, evaluation=abridge_evaluation(evaluation), awaiting_health_since_ms=resting_ms)
+    )
     if ends_stage:
         stop_runs(transaction, task.id, command.kind, run_reasons.STAGE_BROKE_SERVICE)
     return results.ok(task=task.id)
@@ -279,11 +285,14 @@ def record_step_evaluation(transaction: Transaction, command: commands.JudgeStep
 
 def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) -> tuple[StoredProbeSummary, ...]:
     """Return the task's probe summaries, with one more step's counts added to their totals under faults."""
-    probes = task.judged.probes or tuple(StoredProbeSummary(probe.name) for probe in task.orchestration.steady_state)
+    probes = task.evaluation.probes or tuple(
+        StoredProbeSummary(probe.name) for probe in task.orchestration.steady_state
+    )
     if len(step_counts) != len(probes):
         return probes
     return tuple(
-        replace(probe, under=probe.under.plus(counts)) for probe, counts in zip(probes, step_counts, strict=True)
+        replace(probe, counts_during_faults=probe.counts_during_faults.plus(counts))
+        for probe, counts in zip(probes, step_counts, strict=True)
     )
 
 
@@ -294,9 +303,12 @@ def call_hooks(transaction: Transaction, command: commands.CallHooks) -> Command
         return results.task_not_found(command.id)
     if task.status is TaskStatus.PAUSED:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
-    if task.hooks_at is not command.at:
+    if task.hook_phase is not command.at:
         updated = replace(
-            task, hooks_at=command.at, hooks_ms=transaction.context.wall_ms, judged=abridge_evaluation(command.judged)
+            task,
+            hook_phase=command.at,
+            hooks_due_ms=transaction.context.wall_ms,
+            evaluation=abridge_evaluation(command.evaluation),
         )
         transaction.tasks.put(task.id, updated)
     return results.ok(task=task.id)
@@ -308,13 +320,13 @@ def hook_called(transaction: Transaction, command: commands.HookCalled) -> Comma
     if task is None:
         return results.task_not_found(command.id)
     hooks = task.orchestration.hooks
-    if command.at is not task.hooks_at or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
+    if command.at is not task.hook_phase or command.hook >= len(hooks) or command.at not in hooks[command.hook].at:
         return results.refuse(results.REFUSED, f"the task {task.id} has no such hook, or the hook is not due")
-    if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.called):
+    if any((earlier_call.hook, earlier_call.at) == (command.hook, command.at) for earlier_call in task.hook_calls):
         return results.ok(task=task.id, existing=True)
     call = HookCall(command.hook, command.at, command.failure)
-    transaction.tasks.put(task.id, replace(task, called=(*task.called, call)))
-    data = {"hook": hooks[command.hook].asks.name, "at": str(command.at), "reason": ""}
+    transaction.tasks.put(task.id, replace(task, hook_calls=(*task.hook_calls, call)))
+    data = {"hook": hooks[command.hook].action.name, "at": str(command.at), "reason": ""}
     if command.failure is not None:
         data |= {"reason": describe_failure(command.failure), "code": command.failure.code}
     transaction.emit(EventType.HOOK_CALLED, data, task=task.id)
@@ -341,7 +353,7 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
         command.kind,
         TaskStatus.RECOVERING,
         recovering_ms=faults_ended_ms,
-        judged=abridge_evaluation(command.judged),
+        judged=abridge_evaluation(command.evaluation),
     )
     return results.ok(task=task.id)
 
@@ -354,7 +366,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     progress = Progress(task, transaction.runs_of(task.id))
     if task.status not in _FINISHABLE_STATUSES or not progress.all_ended:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and has not ended")
-    status = finish(transaction, task, command.kind, abridge_evaluation(command.judged))
+    status = finish(transaction, task, command.kind, abridge_evaluation(command.evaluation))
     return results.ok(task=task.id, status=str(status))
 
 
@@ -365,8 +377,8 @@ def wind_down(
 
     A final status that is already set is kept, so canceling an aborted task only ends the wait for recovery.
     """
-    if task.final is not None:
-        final = task.final
+    if task.final_status is not None:
+        final = task.final_status
         explanation = task.explanation
     transaction.transition_task(
         task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation)
@@ -388,14 +400,14 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
     progress = Progress(task, transaction.runs_of(task.id))
     # A cancellation or halt may arrive before the leader has recorded the last findings.
     if task.orchestration.is_sequential_exploration:
-        task = replace(task, searched=replace(task.searched, findings=findings_of(progress)))
+        task = replace(task, exploration_progress=replace(task.exploration_progress, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
     conclusion = (
         conclude(progress, evaluation) if task.orchestration.explore is None else conclude_search(progress, evaluation)
     )
     hook_failures = [
-        EndHookFailed(task.orchestration.hooks[call.hook].asks.name, call.failure)
-        for call in task.called
+        EndHookFailed(task.orchestration.hooks[call.hook].action.name, call.failure)
+        for call in task.hook_calls
         if call.failure is not None and call.at is HookAt.END
     ]
     conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
@@ -403,7 +415,7 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
     # The event that the transition emitted lacks the verdict.
     status_event = transaction.events.pop()
     transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(conclusion.verdict)}))
-    transaction.finished.put(
+    transaction.finished_tasks.put(
         task.id, task_summary.summarize(progress, conclusion, evaluation, transaction.context.wall_ms)
     )
     transaction.tasks.drop(task.id)
@@ -417,12 +429,12 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
 
 
 def _trim_history(transaction: Transaction) -> None:
-    while len(transaction.finished) > limits.MAX_FINISHED_TASKS:
-        oldest = next(iter(transaction.finished))
-        transaction.finished.drop(oldest)
-        transaction.forgotten.put(task_summary.hash_task_id(oldest), None)
-    while len(transaction.forgotten) > limits.MAX_RETIRED_TASK_IDS:
-        transaction.forgotten.drop(next(iter(transaction.forgotten)))
+    while len(transaction.finished_tasks) > limits.MAX_FINISHED_TASKS:
+        oldest = next(iter(transaction.finished_tasks))
+        transaction.finished_tasks.drop(oldest)
+        transaction.retired_task_hashes.put(task_summary.hash_task_id(oldest), None)
+    while len(transaction.retired_task_hashes) > limits.MAX_RETIRED_TASK_IDS:
+        transaction.retired_task_hashes.drop(next(iter(transaction.retired_task_hashes)))
 
 
 def existing_task_result(
@@ -437,13 +449,13 @@ def existing_task_result(
         if orchestration is not None and task.orchestration.digest != orchestration.digest:
             return _id_conflict(task_id, task.orchestration.name)
         return results.ok(task=task.id, status=str(task.status), existing=True)
-    encoded = state.finished.get(task_id)
+    encoded = state.finished_tasks.get(task_id)
     if encoded is not None:
         summary = task_summary.decode_summary(encoded)
         if orchestration is not None and summary.fingerprint != task_summary.fingerprint(orchestration):
             return _id_conflict(task_id, summary.name)
         return results.ok(task=task_id, status=str(summary.status), verdict=str(summary.verdict), existing=True)
-    if task_summary.hash_task_id(task_id) in state.forgotten:
+    if task_summary.hash_task_id(task_id) in state.retired_task_hashes:
         return results.refuse(
             results.CONFLICT,
             f"the task {task_id} ended long ago and is no longer in the history",

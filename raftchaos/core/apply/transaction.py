@@ -89,10 +89,10 @@ class Transaction:
     nodes: CopyOnWriteDict[str, Node]
     tasks: CopyOnWriteDict[str, Task]
     runs: CopyOnWriteDict[RunId, Run]
-    finished: CopyOnWriteDict[str, bytes]
+    finished_tasks: CopyOnWriteDict[str, bytes]
     """The encoded summaries of finished tasks."""
-    forgotten: CopyOnWriteDict[bytes, None]
-    """The hashed IDs of the tasks that were evicted from `finished`."""
+    retired_task_hashes: CopyOnWriteDict[bytes, None]
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`."""
     unreverted: CopyOnWriteDict[RunId, Run]
     """The runs whose faults could not be reverted."""
     halts: CopyOnWriteDict[str, HaltRecord]

@@ -30,11 +30,11 @@ NODE_FAILED = commands.NodeFailed.kind
 REGISTER = commands.RegisterNode.kind
 REMOVE = commands.RemoveNode.kind
 
-JUDGE = commands.JudgeStep.kind
+EVALUATE_STEP = commands.RecordStepEvaluation.kind
 """The command that records the evaluation of a step."""
 END_SEARCH = commands.EndSearch.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, JUDGE, END_SEARCH)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_SEARCH)
 """The commands that end or interrupt a task or one of its stages. They skip planned runs and revert live ones."""
 
 

@@ -54,20 +54,20 @@ class AssertionEvaluator:
         self._assertions = orchestration.assertions
         probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
         self._transitions = {
-            probe_indexes[assertion.of]: _ProbeTransitions()
+            probe_indexes[assertion.subject]: _ProbeTransitions()
             for assertion in self._assertions
-            if assertion.claim is AssertionKind.DETECTS
+            if assertion.kind is AssertionKind.DETECTS
         }
         self._probe_indexes = probe_indexes
         self._request_rates = {
-            index: RequestRateSeries(assertion.of)
+            index: RequestRateSeries(assertion.subject)
             for index, assertion in enumerate(self._assertions)
-            if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+            if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
         }
         self._write_audits = {
-            index: WriteAuditEvaluator(orchestration, assertion.of)
+            index: WriteAuditEvaluator(orchestration, assertion.subject)
             for index, assertion in enumerate(self._assertions)
-            if assertion.claim is AssertionKind.LEDGER
+            if assertion.kind is AssertionKind.LEDGER
         }
         self._analyst_samples: dict[str, ProbeSample] = {}  # The latest sample of each node.
         self._waiting_since_ms = 0  # The start of the wait for the baseline.
@@ -103,7 +103,7 @@ class AssertionEvaluator:
         if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):
             return True
         if now_ms - faults_ended_ms > _ANALYST_TIMEOUT_MS or not any(
-            assertion.claim is AssertionKind.ANOMALIES for assertion in self._assertions
+            assertion.kind is AssertionKind.ANOMALIES for assertion in self._assertions
         ):
             return False
         return bool(self._lagging_nodes(faults_ended_ms, nodes))
@@ -125,24 +125,26 @@ class AssertionEvaluator:
         """
         results = []
         for index, assertion in enumerate(self._assertions):
-            match assertion.claim:
+            match assertion.kind:
                 case AssertionKind.HOLDS:
                     outcome = _evaluate_holds(
-                        assertion, next(summary for summary in probe_summaries if summary.name == assertion.of)
+                        assertion, next(summary for summary in probe_summaries if summary.name == assertion.subject)
                     )
                 case AssertionKind.DETECTS:
-                    outcome = self._transitions[self._probe_indexes[assertion.of]].evaluate_detects(assertion, period)
+                    outcome = self._transitions[self._probe_indexes[assertion.subject]].evaluate_detects(
+                        assertion, period
+                    )
                 case AssertionKind.RECOVERS:
-                    outcome = _evaluate_recovers(assertion, period, recovery_statuses.get(assertion.of))
+                    outcome = _evaluate_recovers(assertion, period, recovery_statuses.get(assertion.subject))
                 case AssertionKind.AMPLIFICATION:
-                    outcome = self._request_rates[index].evaluate_amplification(period, assertion.bound)
+                    outcome = self._request_rates[index].evaluate_amplification(period, assertion.threshold)
                 case AssertionKind.BREAKER:
-                    outcome = self._request_rates[index].evaluate_breaker(period, assertion.bound)
+                    outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
                 case AssertionKind.LEDGER:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
                 case AssertionKind.ANOMALIES:
                     outcome = self._evaluate_anomalies(assertion, period, nodes)
-            results.append(StoredAssertionResult(assertion.name, str(assertion.claim), outcome.reason, outcome.held))
+            results.append(StoredAssertionResult(assertion.name, str(assertion.kind), outcome.reason, outcome.held))
         return tuple(results)
 
     def _lagging_nodes(self, faults_ended_ms: int, nodes: Collection[str]) -> list[str]:
@@ -159,8 +161,8 @@ class AssertionEvaluator:
         count = sum(sample.counts[0][1] for sample in self._analyst_samples.values())
         examples = ((sample.failure, node) for node, sample in self._analyst_samples.items() if sample.failure)
         example, example_node = next(examples, (None, ""))
-        anomalies = UnexplainedAnomalies(count, assertion.bound, example, example_node)
-        if count > assertion.bound:
+        anomalies = UnexplainedAnomalies(count, assertion.threshold, example, example_node)
+        if count > assertion.threshold:
             return AssertionFinding(anomalies, False)
         if lagging_nodes := self._lagging_nodes(period.end_ms, nodes):
             return AssertionFinding(AnomaliesNotReported(min(lagging_nodes)))
@@ -169,25 +171,28 @@ class AssertionEvaluator:
 
 def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -> AssertionFinding:
     """Evaluate whether a large enough share of a probe's requests was good under the faults."""
-    total = summary.under.asked
+    total = summary.counts_during_faults.asked
     if not total:
-        return AssertionFinding(NoAnswersDuringFaults(assertion.of))
-    good = total - summary.under.bad
+        return AssertionFinding(NoAnswersDuringFaults(assertion.subject))
+    good = total - summary.counts_during_faults.bad
     return AssertionFinding(
-        GoodAnswerShare(assertion.of, total, good / total, assertion.bound), good >= assertion.bound * total
+        GoodAnswerShare(assertion.subject, total, good / total, assertion.threshold),
+        good >= assertion.threshold * total,
     )
 
 
 def _evaluate_recovers(assertion: ResolvedAssertion, period: FaultPeriod, status: SloStatus | None) -> AssertionFinding:
     """Evaluate whether a probe was healthy again soon enough after the faults."""
     if status is None or not (status.holds or status.is_measurable):
-        return AssertionFinding(RecoveryTimeUnknown(assertion.of))
+        return AssertionFinding(RecoveryTimeUnknown(assertion.subject))
     if not status.holds:
-        return AssertionFinding(ProbeStillFailing(assertion.of, assertion.bound), False)
+        return AssertionFinding(ProbeStillFailing(assertion.subject, assertion.threshold), False)
     if not status.last_unhealthy_ms:
-        return AssertionFinding(ProbeHealthyAtOnce(assertion.of, assertion.bound), True)
+        return AssertionFinding(ProbeHealthyAtOnce(assertion.subject, assertion.threshold), True)
     seconds = max(0, status.healthy_since_ms - period.end_ms) / 1000
-    return AssertionFinding(ProbeRecovered(assertion.of, seconds, assertion.bound), seconds <= assertion.bound)
+    return AssertionFinding(
+        ProbeRecovered(assertion.subject, seconds, assertion.threshold), seconds <= assertion.threshold
+    )
 
 
 class _ProbeTransitions:
@@ -211,7 +216,7 @@ class _ProbeTransitions:
     def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:
         """Evaluate whether the probe, acting as an alarm, failed soon enough after the first fault began."""
         if _BAD in self._states_at(period.start_ms):
-            return AssertionFinding(AlarmBeforeFaults(assertion.of))
+            return AssertionFinding(AlarmBeforeFaults(assertion.subject))
         first_alarm_ms = min(
             (
                 at_ms
@@ -224,13 +229,14 @@ class _ProbeTransitions:
         if first_alarm_ms is not None:
             delay_seconds = (first_alarm_ms - period.start_ms) / 1000
             return AssertionFinding(
-                FaultDetected(assertion.of, delay_seconds, assertion.bound), delay_seconds <= assertion.bound
+                FaultDetected(assertion.subject, delay_seconds, assertion.threshold),
+                delay_seconds <= assertion.threshold,
             )
-        if _GOOD not in self._states_at(period.start_ms + int(assertion.bound * 1000)):
-            return AssertionFinding(DetectorCouldNotRun(assertion.of))
-        if period.duration_seconds < assertion.bound:
-            return AssertionFinding(FaultsTooShortToDetect(assertion.of, period.duration_seconds))
-        return AssertionFinding(FaultNotDetected(assertion.of, assertion.bound), False)
+        if _GOOD not in self._states_at(period.start_ms + int(assertion.threshold * 1000)):
+            return AssertionFinding(DetectorCouldNotRun(assertion.subject))
+        if period.duration_seconds < assertion.threshold:
+            return AssertionFinding(FaultsTooShortToDetect(assertion.subject, period.duration_seconds))
+        return AssertionFinding(FaultNotDetected(assertion.subject, assertion.threshold), False)
 
     def _states_at(self, at_ms: int) -> set[str]:
         """Return the states that the probe had on the nodes at a given time."""

@@ -20,11 +20,11 @@ from raftchaos.model.state.runs import Survival
 class Bracket(NamedTuple):
     """The stages between which the breaking point is known to lie, as indexes within the search."""
 
-    survives: int
+    strongest_survived: int
     """The strongest stage that the service survived, or -1 if there is none."""
-    breaks: int
+    weakest_breaking: int
     """The weakest stage that broke the service, or the number of stages if none did."""
-    unclear: int = -1
+    first_unclear: int = -1
     """The first stage with an unclear result, or -1 if there is none. Such a stage ends the search."""
 
 
@@ -79,7 +79,12 @@ def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
     """Return the index after the last stage of the search at `first`, or `first + 1` for an ordinary step."""
     stage = steps[first].stage
     end = first + 1
-    while stage is not None and end < len(steps) and (other := steps[end].stage) is not None and other.of == stage.of:
+    while (
+        stage is not None
+        and end < len(steps)
+        and (other := steps[end].stage) is not None
+        and other.search_name == stage.search_name
+    ):
         end += 1
     return end
 
@@ -89,7 +94,7 @@ def stage_results(progress: Progress, first: int, end: int) -> list[Survival | N
     return [_survival(progress, index) for index in range(first, end)]
 
 
-def is_surpassed(progress: Progress, step: int) -> bool:
+def is_superseded_stage(progress: Progress, step: int) -> bool:
     """Return whether a step is a stage whose result is irrelevant, because the service survived a stronger stage."""
     stronger_results = stage_results(progress, step + 1, search_end(progress.task.orchestration.steps, step))
     return Survival.SURVIVED in stronger_results
@@ -105,7 +110,7 @@ def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Bracket
         if stage is not None and progress.condition_held(index) is not False:
             bracket = bracket_of(stage_results(progress, index, end))
             values = [step.stage.value for step in steps[index:end] if step.stage is not None]
-            yield _breaking_point(stage.of, stage.parameter, values, bracket), bracket
+            yield _breaking_point(stage.search_name, stage.parameter, values, bracket), bracket
         index = end
 
 
@@ -114,9 +119,9 @@ def _breaking_point(step: str, parameter: str, values: Sequence[float], bracket:
     return BreakingPoint(
         step,
         parameter,
-        survives=value_by_stage.get(bracket.survives),
-        breaks=value_by_stage.get(bracket.breaks),
-        unclear=value_by_stage.get(bracket.unclear),
+        survives=value_by_stage.get(bracket.strongest_survived),
+        breaks=value_by_stage.get(bracket.weakest_breaking),
+        unclear=value_by_stage.get(bracket.first_unclear),
     )
 
 

@@ -39,12 +39,12 @@ from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, unpack
 
 _DETECTION_DELAY_MS: Final = dict.fromkeys(
-    (run_reasons.RESTARTED, run_reasons.NODE_FAILED), int(limits.NODE_FAILURE_TIMEOUT * 1000)
+    (run_reasons.PEER_RESTARTED, run_reasons.NODE_FAILED), int(limits.NODE_FAILURE_TIMEOUT * 1000)
 )
 """For each kind of absence, how long a node may be gone before the cluster notices."""
 _ABSENCE_REASONS: Final = frozenset(
     {
-        run_reasons.RESTARTED,
+        run_reasons.PEER_RESTARTED,
         run_reasons.NODE_FAILED,
         run_reasons.LEASE_EXPIRED,
         run_reasons.NODE_DRAINED,
@@ -86,7 +86,7 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
         has_tls_probes = any(probe.tls for pod in step.pods_on(run.node) for probe in pod.probes)
         hits_probes = (
             has_tls_probes
-            and KUBELET_PROBES_SAFETY_NET not in step.disarm
+            and KUBELET_PROBES_SAFETY_NET not in step.disarmed_safety_nets
             and any(fault.type in PROXY_FAULTS for fault in step.faults)
         )
         if hits_probes and run.effects:
@@ -121,19 +121,19 @@ def _node_problems(
     """Yield the problems of the task's target nodes, and the absences of any node whose proxies were in use."""
     began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     for name, node in sorted(state.nodes.items()):
-        for incident in node.troubles:
-            began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.what, 0)
+        for incident in node.incidents:
+            began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.reason, 0)
             ended_before = 0 < incident.until_ms < since_ms
             # A problem that began before the faults is no explanation, because the service was healthy despite it.
             if began_afterward or ended_before or incident.since_ms < began_ms:
                 continue
             is_target = name in task.targets
-            if incident.what in _ABSENCE_REASONS:
-                is_confounder = is_target or bool(incident.called)
+            if incident.reason in _ABSENCE_REASONS:
+                is_confounder = is_target or bool(incident.had_clients)
             else:
                 is_confounder = is_target and not _may_have_stressed(task, runs, name, incident)
             if is_confounder:
-                yield _node_event(incident.what, name, incident.since_ms, runs)
+                yield _node_event(incident.reason, name, incident.since_ms, runs)
 
 
 def _may_have_stressed(task: Task, runs: Iterable[Run], node: str, incident: NodeIncident) -> bool:
@@ -165,11 +165,11 @@ class _FinishedTaskFields(Struct, rename="camel"):
 def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
     """Yield a confounder if faults of other tasks were active in the period or shortly before it."""
     since_ms -= _AFTEREFFECT_MS
-    unreverted_tasks = {run.id.task for run in state.unreverted.values()}
+    unreverted_tasks = {run.id.task for run in state.unreverted_runs.values()}
     task_ids = unreverted_tasks | {
         run.id.task for run in state.runs.values() if was_active_between(run, since_ms, until_ms)
     }
-    for data in reversed(state.finished.values()):
+    for data in reversed(state.finished_tasks.values()):
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
@@ -183,4 +183,4 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         ):
             task_ids.add(finished.id)
     if task_ids := task_ids - {task.id}:
-        yield OtherTasksActive(NameSample.of(sorted(task_ids)))
+        yield OtherTasksActive(NameSample.from_names(sorted(task_ids)))

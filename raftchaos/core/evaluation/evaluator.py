@@ -114,7 +114,7 @@ class WindowOutcome(NamedTuple):
     """The counts of each probe in the window."""
     outage_continues: bool = False
     """Whether the service was still down at the end of the window."""
-    broke_in: BreachLocation | None = None
+    breach_location: BreachLocation | None = None
     """The step and the time at which the service broke."""
 
     @property
@@ -156,9 +156,9 @@ def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
     The time between two steps also belongs to `ProbePhase.AFTER`.
     """
     if not task.may_have_injected:
-        return ProbePhase.BEFORE, max(task.approved_ms, task.resting_ms)
-    since_ms = task.recovering_ms or max([task.resting_ms, *(run.ended_ms for run in runs)])
-    if not task.recovering_ms and any(run.live for run in runs):
+        return ProbePhase.BEFORE, max(task.approved_ms, task.awaiting_health_since_ms)
+    since_ms = task.recovering_since_ms or max([task.awaiting_health_since_ms, *(run.ended_ms for run in runs)])
+    if not task.recovering_since_ms and any(run.live for run in runs):
         return ProbePhase.CHAOS, since_ms
     began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
     if began_with_end_of_run:
@@ -173,9 +173,9 @@ class _TaskMonitor:
     def __init__(self, task: Task) -> None:
         orchestration = task.orchestration
         asserted_shares = {
-            assertion.of: 1 - assertion.bound
+            assertion.subject: 1 - assertion.threshold
             for assertion in orchestration.assertions
-            if assertion.claim is AssertionKind.HOLDS
+            if assertion.kind is AssertionKind.HOLDS
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
         alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
@@ -377,7 +377,9 @@ class SteadyStateEvaluator(Evaluator):
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, breached.observation))
         if breached:
             confounder = self._find_confounder(task, (), max(phase_start_ms, task.submitted_ms))
-            return HealthAssessment(breach=Explanation.of(ReasonCategory.NOT_WELL, breached.observation, confounder))
+            return HealthAssessment(
+                breach=Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, breached.observation, confounder)
+            )
         wait_reason = next((status.observation for status in statuses if not status.holds), None)
         if not wait_reason:
             monitor.last_healthy_ms = self._now_ms
@@ -472,14 +474,14 @@ class SteadyStateEvaluator(Evaluator):
         intervals = active_intervals_of(task, runs) if task.orchestration.assertions else ()
         fault_period = FaultPeriod(intervals or ((first_ms, faults_ended_ms),))
 
-        if not task.recovering_ms:
+        if not task.recovering_since_ms:
             traffic = self._clients.get(task.id, self._clients[""])
             clients = summarize_clients(*traffic.counts_between(first_ms, faults_ended_ms))
             confounder = self._find_confounder(task, runs, first_ms, faults_ended_ms) if clients else None
             return replace(
-                task.judged,
-                clients=Confounded(clients, confounder) if clients and confounder else clients,
-                survived=None if task.final else summarize_faults(task, runs, summaries),
+                task.evaluation,
+                client_summary=Confounded(clients, confounder) if clients and confounder else clients,
+                fault_summary=None if task.final_status else summarize_faults(task, runs, summaries),
                 probes=summaries,
                 assertions=monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, {}),
             )
@@ -491,13 +493,13 @@ class SteadyStateEvaluator(Evaluator):
         status_by_probe = dict(zip(probe_names, statuses, strict=True))
         assertions = monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, status_by_probe)
         return replace(
-            task.judged,
-            broken=result.breach,
-            unknown=task.judged.unknown or result.inconclusive,
-            anyway=result.periodic_outage,
+            task.evaluation,
+            recovery_failure=result.breach,
+            inconclusive_reason=task.evaluation.inconclusive_reason or result.inconclusive,
+            alternative_cause=result.periodic_outage,
             recovered_ms=result.recovered_ms,
             probes=summaries,
-            assertions=_keep_decided(task.judged.assertions, assertions),
+            assertions=_keep_decided(task.evaluation.assertions, assertions),
         )
 
     def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
@@ -507,14 +509,14 @@ class SteadyStateEvaluator(Evaluator):
         summaries = []
         for series in monitor.probe_series:
             summary = _summarize_probe(
-                series, task.judged.probes, runs, _counts_in_window(series, since_first_fault, self._now_ms)
+                series, task.evaluation.probes, runs, _counts_in_window(series, since_first_fault, self._now_ms)
             )
-            if not task.recovering_ms:
+            if not task.recovering_since_ms:
                 # The sum over overlapping steps would count a request more than once.
                 for window in monitor.parallel_windows:
                     counts = _counts_in_window(series, window, self._now_ms)
                     if counts.asked:
-                        summary = replace(summary, under=counts)
+                        summary = replace(summary, counts_during_faults=counts)
             summaries.append(summary)
         return tuple(summaries)
 
@@ -544,7 +546,7 @@ class SteadyStateEvaluator(Evaluator):
             monitor.last_healthy_ms = self._now_ms
 
         # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
-        already_recovered = not task.recovering_ms and monitor.last_healthy_ms > faults_ended_ms
+        already_recovered = not task.recovering_since_ms and monitor.last_healthy_ms > faults_ended_ms
         result = self._evaluate_recovery(
             task, monitor.last_healthy_ms if already_recovered else faults_ended_ms, statuses
         )
@@ -556,7 +558,9 @@ class SteadyStateEvaluator(Evaluator):
             monitor.last_healthy_ms = self._now_ms
 
         is_decided = result.is_decided and (bool(problem) or self._clients_reconnected(task))
-        assertions_ready = not monitor.assertions.awaits_samples(self._now_ms, task.recovering_ms, self._live_nodes())
+        assertions_ready = not monitor.assertions.awaits_samples(
+            self._now_ms, task.recovering_since_ms, self._live_nodes()
+        )
         has_all_samples = self._delivery_time_passed(self._first_update_ms)
         if not (is_decided and assertions_ready and has_all_samples):
             looks_breached = any(objective.looks_breached(self._now_ms) for objective in objectives)
@@ -567,7 +571,7 @@ class SteadyStateEvaluator(Evaluator):
             return HealthAssessment(wait_reason)
         category = ReasonCategory.STEADY_STATE if result.breach else ReasonCategory.UNKNOWN
         # A task that is already recovering gets this summary with its verdict.
-        summary = None if task.recovering_ms else self.evaluate(task).survived
+        summary = None if task.recovering_since_ms else self.evaluate(task).fault_summary
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
     def _evaluate_recovery(self, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> Recovery:
@@ -576,11 +580,11 @@ class SteadyStateEvaluator(Evaluator):
         monitor = self._monitor_for(task)
         result = evaluate_recovery(self._now_ms, task, faults_ended_ms, statuses)
         probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
-        if result.is_decided and not (result.breach or task.final):
+        if result.is_decided and not (result.breach or task.final_status):
             result = (
                 evaluate_one_shot_recovery(self._now_ms, task, runs, probe_series, monitor.one_shot_window) or result
             )
-        if result.is_decided and (result.breach or task.judged.broke_in):
+        if result.is_decided and (result.breach or task.evaluation.breach):
             for series in probe_series:
                 pattern = series.periodicity(faults_ended_ms)
                 if pattern and pattern.continues_without_faults:
@@ -617,7 +621,7 @@ class SteadyStateEvaluator(Evaluator):
 
     def _clients_reconnected(self, task: Task) -> bool:
         """Return whether the clients have reopened all their connections, or the wait has timed out."""
-        faults_ended_ms = task.recovering_ms or self._now_ms
+        faults_ended_ms = task.recovering_since_ms or self._now_ms
         return self._now_ms - faults_ended_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000 or self._clients[""].has_reconnected(
             task.started_ms, faults_ended_ms
         )
@@ -652,15 +656,15 @@ def _summarize_probe(
     times_before, times_during, times_after = response_times(series.response_times, runs)
     return replace(
         previous,
-        asked=series.total,
-        bad=series.bad,
-        unknown=series.not_run,
-        found=series.last_value,
-        whole=overall_counts,
-        before=times_before or previous.before,
-        faults=times_during or previous.faults,
-        after=times_after or previous.after,
-        below_ms=int(series.probe.expect.get("belowMs") or 0),
+        total=series.total,
+        failed=series.bad,
+        not_run=series.not_run,
+        latest_value=series.last_value,
+        counts_since_first_fault=overall_counts,
+        latency_before=times_before or previous.latency_before,
+        latency_during=times_during or previous.latency_during,
+        latency_after=times_after or previous.latency_after,
+        latency_limit_ms=int(series.probe.expect.get("belowMs") or 0),
     )
 
 

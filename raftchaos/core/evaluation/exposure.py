@@ -60,30 +60,43 @@ def summarize_faults(
     probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
     if not probes:
         return NotCheckedDuringFaults(exposure)
-    probes_with_results = [summary for summary in probe_summaries if summary.name in probes and summary.under.asked]
+    probes_with_results = [
+        summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.asked
+    ]
     if not probes_with_results:
         return NoProbeRanDuringFaults(exposure)
-    worst = max(probes_with_results, key=lambda summary: (summary.under.bad, summary.under.asked))
+    worst = max(
+        probes_with_results, key=lambda summary: (summary.counts_during_faults.bad, summary.counts_during_faults.asked)
+    )
     return FaultsSurvived(
         exposure,
         worst.name,
         is_traffic=probes[worst.name].type == "traffic",
-        total=worst.under.asked,
-        wrong=worst.under.bad,
-        longest_outage_ms=worst.under.outage_ms,
+        total=worst.counts_during_faults.asked,
+        wrong=worst.counts_during_faults.bad,
+        longest_outage_ms=worst.counts_during_faults.outage_ms,
         tolerated_outage_seconds=probes[worst.name].hiccup_seconds,
     )
 
 
 def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
     """Return a probe's counts including the time between and after the faults, or None if that time adds few errors."""
-    worst = max(probe_summaries, key=lambda summary: summary.whole.bad - summary.under.bad, default=None)
+    worst = max(
+        probe_summaries,
+        key=lambda summary: summary.counts_since_first_fault.bad - summary.counts_during_faults.bad,
+        default=None,
+    )
     if worst is None:
         return None
-    more_errors = worst.whole.bad >= _ERROR_FACTOR * worst.under.bad + _ERROR_MARGIN
-    longer_outage = worst.whole.outage_ms >= worst.under.outage_ms + _OUTAGE_MARGIN_MS
+    more_errors = worst.counts_since_first_fault.bad >= _ERROR_FACTOR * worst.counts_during_faults.bad + _ERROR_MARGIN
+    longer_outage = worst.counts_since_first_fault.outage_ms >= worst.counts_during_faults.outage_ms + _OUTAGE_MARGIN_MS
     if more_errors or longer_outage:
-        return ErrorsOutsideFaults(worst.name, worst.whole.asked, worst.whole.bad, worst.whole.outage_ms)
+        return ErrorsOutsideFaults(
+            worst.name,
+            worst.counts_since_first_fault.asked,
+            worst.counts_since_first_fault.bad,
+            worst.counts_since_first_fault.outage_ms,
+        )
     return None
 
 
@@ -96,9 +109,9 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
     common = step.faults[0].common
     proxies = (common.calls,) if common.calls else common.proxies
     if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
-        return ProxyFaultExposure(fault_types[0], NameSample.of(sorted(proxies)), duration_ms)
+        return ProxyFaultExposure(fault_types[0], NameSample.from_names(sorted(proxies)), duration_ms)
     nodes = sorted({run.node for run in runs if run.active_ms})
-    return NodeFaultExposure(NameSample.of(fault_types), NameSample.of(nodes), duration_ms)
+    return NodeFaultExposure(NameSample.from_names(fault_types), NameSample.from_names(nodes), duration_ms)
 
 
 def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int = 0) -> int | None:

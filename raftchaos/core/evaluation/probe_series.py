@@ -259,7 +259,7 @@ class PolledSeries(ProbeSeries):
         if total and (not bad or sample.duration_ms >= self._slow_response_ms):
             self.response_times.append((sample.at_ms, sample.duration_ms))
         failure = sample.failure if bad else None
-        vantage = "" if self.probe.asked_by is SourcePolicy.ONE else node
+        vantage = "" if self.probe.source_nodes is SourcePolicy.ONE else node
         self._buffered.append(
             (vantage, Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure))
         )
@@ -387,7 +387,7 @@ class TrafficSeries(ProbeSeries):
 
         completed, _ = sample.counts[0]
         has_errors = any(bad for _, bad in sample.counts)
-        is_piling_up = sample.waiting.requests > 2 * carried_over + completed and not has_errors
+        is_piling_up = sample.pending_requests.requests > 2 * carried_over + completed and not has_errors
         if sample.is_stalled or is_piling_up:
             self._stalled_seconds.append(second)
             self._last_traffic_ms = end_ms
@@ -439,7 +439,7 @@ def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:
         first.at_ms,
         tuple((total + other_total, bad + other_bad) for (total, bad), (other_total, other_bad) in pairs),
         duration_ms=max(first.duration_ms, second.duration_ms),
-        waiting=first.waiting.plus(second.waiting),
+        pending_requests=first.pending_requests.plus(second.pending_requests),
         failed=first.failed + second.failed,
     )
 

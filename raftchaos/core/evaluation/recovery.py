@@ -138,7 +138,7 @@ def evaluate_one_shot_recovery(
                 breach_interval=objective.breach_interval(now_ms),
             )
 
-    if task.judged.unknown:
+    if task.evaluation.inconclusive_reason:
         # The task is already inconclusive, and later steps may still prove a breach.
         return None
     for objective in objectives:

@@ -52,7 +52,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """The numeric value of the probe's response, which conditions can refer to."""
     duration_ms: Count = 0
     """The response time. For traffic, the longest response time in the second."""
-    waiting: PendingRequests = _NO_PENDING_REQUESTS
+    pending_requests: PendingRequests = _NO_PENDING_REQUESTS
     """For traffic, the requests that were still pending at the end of the second."""
     failed: Count = 0
     """For traffic, the number of failed requests, regardless of the objectives."""
@@ -62,7 +62,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     @property
     def is_stalled(self) -> bool:
         """Whether no request ended in this second of traffic, although one had waited for at least a second."""
-        return not self.counts[0][0] and self.waiting.oldest >= HUNG_AFTER_SECONDS
+        return not self.counts[0][0] and self.pending_requests.oldest_age_seconds >= HUNG_AFTER_SECONDS
 
 
 class TaskSample(Record, frozen=True, array_like=True):
@@ -79,15 +79,15 @@ class SampleBatch(PeerMessage, frozen=True):
 
     incarnation: Count
     """The number that identifies the current start of the sending peer."""
-    first: Count
+    first_sequence_number: Count
     """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
-    readings: tuple[TaskSample, ...]
+    samples: tuple[TaskSample, ...]
     """The samples, in the order of their sequence numbers."""
 
 
 class SampleAck(PeerMessage, frozen=True):
-    """The leader's acknowledgment that it has received a node's samples up to the sequence number `last`."""
+    """The leader's acknowledgment that it has received a node's samples up to the sequence number `last_sequence_number`."""
 
     term: Count
     incarnation: Count
-    last: Count
+    last_sequence_number: Count

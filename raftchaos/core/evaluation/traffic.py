@@ -150,7 +150,7 @@ def sample_from_bucket(at_ms: int, bucket: bytes, probe: TrafficProbe) -> ProbeS
     return ProbeSample(
         at_ms,
         _counts_per_objective(traffic, probe.expect),
-        waiting=traffic.waiting,
+        pending_requests=traffic.waiting,
         duration_ms=slowest_ms,
         failed=traffic.errors,
     )
@@ -215,7 +215,7 @@ class StragglerTracker:
         ended_by_window = []
         previous_backlogs = self._backlogs
         self._backlogs = {}
-        self._oldest_sent_ms = int(at_ms - 1000 * sample.waiting.oldest)
+        self._oldest_sent_ms = int(at_ms - 1000 * sample.pending_requests.oldest_age_seconds)
         for window in windows:
             interval = window.interval_for(at_ms - 1000, 0, good=False)
             backlog = previous_backlogs.get(window.key)
@@ -223,7 +223,7 @@ class StragglerTracker:
                 if interval is None:
                     continue
                 backlog = self._new_backlog()
-            excess = max(0, sample.waiting.requests - backlog.baseline)
+            excess = max(0, sample.pending_requests.requests - backlog.baseline)
             if interval is not None:
                 self._backlogs[window.key] = backlog._replace(excess=excess, interval_end_ms=interval[1])
                 continue
@@ -234,13 +234,13 @@ class StragglerTracker:
                 completed, _ = sample.counts[0]
                 ended_by_window.append((window, min(backlog.excess - remaining, completed), max_bad))
             self._backlogs[window.key] = backlog._replace(excess=remaining)
-        self._recent_pending.append(sample.waiting)
+        self._recent_pending.append(sample.pending_requests)
         return ended_by_window
 
     def _new_backlog(self) -> _Backlog:
         return _Backlog(
             baseline=median_low(pending.requests for pending in self._recent_pending),
-            has_long_polls=max(pending.oldest for pending in self._recent_pending) >= _LONG_POLL_SECONDS,
+            has_long_polls=max(pending.oldest_age_seconds for pending in self._recent_pending) >= _LONG_POLL_SECONDS,
         )
 
     def has_stragglers(self, window: FaultWindow) -> bool:

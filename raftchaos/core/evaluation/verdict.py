@@ -62,8 +62,8 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     for run in progress.runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
-    if progress.task.final is not None:
-        return Conclusion(progress.task.final, *_verdict_after_early_end(progress, evaluation))
+    if progress.task.final_status is not None:
+        return Conclusion(progress.task.final_status, *_verdict_after_early_end(progress, evaluation))
     if failure := first_failure(progress):
         explanation = Explanation.of(None, failure, progress.rollout_position)
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
@@ -72,7 +72,7 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
 
 def aborted_for_steady_state(task: Task) -> bool:
     """Return whether the task was ended early because its service lost the steady state."""
-    return task.final is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
+    return task.final_status is TaskStatus.ABORTED and task.explanation.category is ReasonCategory.STEADY_STATE
 
 
 def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason | None:
@@ -83,17 +83,19 @@ def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason |
 def _verdict_after_early_end(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     task = progress.task
     if not aborted_for_steady_state(task):
-        if evaluation.broken:
+        if evaluation.recovery_failure:
             return Verdict.FAILED, Explanation.of(
-                ReasonCategory.STEADY_STATE, evaluation.broken, progress.rollout_position
+                ReasonCategory.STEADY_STATE, evaluation.recovery_failure, progress.rollout_position
             )
         return Verdict.INCONCLUSIVE, task.explanation
-    if evaluation.anyway:
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.anyway)
-    if task.judged.broke_in is None:
+    if evaluation.alternative_cause:
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.alternative_cause)
+    if task.evaluation.breach is None:
         # The task ended between two steps because the service did not recover, as the explanation already says.
         return Verdict.FAILED, task.explanation
-    return Verdict.FAILED, task.explanation.extended(evaluation.broken or errors_outside_faults(evaluation.probes))
+    return Verdict.FAILED, task.explanation.extended(
+        evaluation.recovery_failure or errors_outside_faults(evaluation.probes)
+    )
 
 
 def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
@@ -105,20 +107,20 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     breaking_points = [point for point, _ in searches]
     rollout_position = progress.rollout_position
 
-    if evaluation.broken:
+    if evaluation.recovery_failure:
         return Verdict.FAILED, Explanation.of(
-            ReasonCategory.STEADY_STATE, evaluation.broken, evaluation.survived, rollout_position
+            ReasonCategory.STEADY_STATE, evaluation.recovery_failure, evaluation.fault_summary, rollout_position
         )
     if violated := first_assertion(evaluation, held=False):
-        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.survived)
-    if any(bracket.breaks == 0 for _, bracket in searches):
-        return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.survived)
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.fault_summary)
+    if any(bracket.weakest_breaking == 0 for _, bracket in searches):
+        return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
     if missing := missing_evidence(progress):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
-    if evaluation.unknown:
+    if evaluation.inconclusive_reason:
         return Verdict.INCONCLUSIVE, Explanation.of(
-            ReasonCategory.UNKNOWN, *breaking_points, evaluation.unknown, rollout_position
+            ReasonCategory.UNKNOWN, *breaking_points, evaluation.inconclusive_reason, rollout_position
         )
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
@@ -126,9 +128,9 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if all(probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
         return _verdict_without_probes(progress, evaluation)
     if breaking_points:
-        explanation = Explanation.of(None, *breaking_points, evaluation.survived)
+        explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
     else:
-        explanation = Explanation.of(None, evaluation.survived, errors_outside_faults(evaluation.probes))
+        explanation = Explanation.of(None, evaluation.fault_summary, errors_outside_faults(evaluation.probes))
     return Verdict.PASSED, explanation.extended(_tolerated_losses(progress))
 
 
@@ -139,9 +141,9 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
     dead service also satisfies the other assertions.
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
-        if assertion.claim is AssertionKind.LEDGER:
+        if assertion.kind is AssertionKind.LEDGER:
             return Verdict.PASSED, Explanation.of(None, result.reason)
-    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.clients)
+    return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.client_summary)
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
@@ -149,7 +151,7 @@ def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
     nodes = {
         run.node for run in progress.runs if run.reason in _NODE_LOST_REASONS and steps[run.id.step].continue_on_failure
     }
-    return ContinuedWithoutNodes(NameSample.of(sorted(nodes))) if nodes else None
+    return ContinuedWithoutNodes(NameSample.from_names(sorted(nodes))) if nodes else None
 
 
 def first_failure(progress: Progress) -> StepFailed | None:
@@ -196,7 +198,7 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
         return NoConditionHeld()
     runs_by_step: dict[tuple[int, int], list[Run]] = {}
     for run in progress.runs:
-        if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_surpassed(progress, run.id.step):
+        if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_superseded_stage(progress, run.id.step):
             runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
     for (iteration, index), runs in runs_by_step.items():
         step_name = steps[index].name

@@ -138,8 +138,8 @@ def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
     """
     steps = task.orchestration.steps
     last_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
-    if all(task.resting_ms > run.ended_ms for run in runs):
-        last_ms = max(last_ms, task.resting_ms)
+    if all(task.awaiting_health_since_ms > run.ended_ms for run in runs):
+        last_ms = max(last_ms, task.awaiting_health_since_ms)
     return window_since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
 
 
@@ -227,7 +227,7 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
 
 def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
     """Return the time at which the fault of a run stops affecting the service."""
-    if run.reason == run_reasons.REPLACED:
+    if run.reason == run_reasons.TARGET_REPLACED:
         # The fault continues as soon as there is a replacement for its target.
         return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
     if is_one_shot:

@@ -54,7 +54,7 @@ class WriteAuditEvaluator:
     """Collects the reports of the nodes for the write audit of one load, and evaluates them."""
 
     def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
-        load_parameters = next(load.sends for load in orchestration.load if load.name == load_name)
+        load_parameters = next(load.parameters for load in orchestration.load if load.name == load_name)
         assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
         self._load = load_name
         self._allowed_defects = load_parameters.ledger.allow or ()
@@ -78,7 +78,7 @@ class WriteAuditEvaluator:
         """Return why the first fault may not begin yet (None if it may), and whether the wait has timed out."""
         reports = list(self._reports.values())
         with_writes = sum(report.status.confirmed > 0 for report in reports)
-        if reports and with_writes >= max(report.status.senders for report in reports):
+        if reports and with_writes >= max(report.status.sender_count for report in reports):
             return None, False
         failing = next((report for report in reports if not report.status.confirmed), None)
         if failing is None:
@@ -91,7 +91,7 @@ class WriteAuditEvaluator:
         if now_ms - faults_ended_ms >= self._timeout_ms:
             return False
         latest_by_node = {report.node: report.status for report in self._reports.values() if report.node in nodes}
-        return not self._reports or not all(status.closed for status in latest_by_node.values())
+        return not self._reports or not all(status.is_final for status in latest_by_node.values())
 
     def evaluate(self, faults_started_ms: int) -> tuple[WritesVerified | WriteAuditGap, bool | None]:
         """Return the result of the comparison, and whether the audit passed (None if that is unknown).
@@ -124,12 +124,12 @@ class WriteAuditEvaluator:
         """Return why the write logs do not account for all writes, or None if they do."""
         reports = self._reports.values()
         for node, _, status in reports:
-            if not status.closed:
+            if not status.is_final:
                 return LedgerNotCompared(self._load, node)
             if status.failure is not None:
                 return LedgerComparisonFailed(self._load, node, status.failure)
         complete_logs = sum(report.opened_ms <= faults_started_ms and report.status.confirmed > 0 for report in reports)
-        if complete_logs < max((report.status.senders for report in reports), default=1):
+        if complete_logs < max((report.status.sender_count for report in reports), default=1):
             return LedgerLost(self._load)
         return None
 

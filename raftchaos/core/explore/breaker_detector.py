@@ -58,7 +58,8 @@ class BreakerDetector:
             return False
         reached_new_proxy = not initial_reach.keys() >= trial.calls.keys()
         diverted_by_own_fault = any(
-            fault in space.global_faults or space.proxy_of[fault] in initial_reach for fault in trial.touched
+            fault in space.global_faults or space.proxy_by_fault[fault] in initial_reach
+            for fault in trial.reached_faults
         )
         if not reached_new_proxy or diverted_by_own_fault:
             return False

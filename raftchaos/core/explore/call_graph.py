@@ -54,7 +54,7 @@ class CallGraph:
 
     def leads_to(self, faults: FaultSet, fault: int) -> bool:
         """Return whether a request with `faults` can reach the proxy of `fault`."""
-        routes = self.routes.get(self._space.proxy_of[fault], ())
+        routes = self.routes.get(self._space.proxy_by_fault[fault], ())
         return () in routes or any(is_subset(route, faults) for route in routes)
 
     def is_feasible(self, faults: FaultSet) -> bool:
@@ -63,7 +63,7 @@ class CallGraph:
 
     def _possible_causes(self, proxy: str, faults: Iterable[int]) -> FaultSet:
         """Return the faults that could lead a request to a proxy, excluding faults at that proxy or its fallbacks."""
-        proxy_of = self._space.proxy_of
+        proxy_of = self._space.proxy_by_fault
 
         def depends_on_proxy(other: str) -> bool:
             routes = self.routes.get(other) or [()]
@@ -79,20 +79,20 @@ class CallGraph:
             routes = self.routes.get(proxy, [])
             if (
                 () in routes
-                or proxy not in self._space.faults_at
-                or any(is_subset(known_route, trial.touched) for known_route in routes)
+                or proxy not in self._space.faults_by_proxy
+                or any(is_subset(known_route, trial.reached_faults) for known_route in routes)
             ):
                 continue
             # Start from all of the trial's faults, because the report of another proxy may have been lost.
             route = self._possible_causes(proxy, trial.faults)
             if not route and proxy in self._fallbacks:
                 continue
-            self._unexplained[proxy] = trial.touched
-            if len(route) <= max_route_size and is_subset(route, trial.touched):
+            self._unexplained[proxy] = trial.reached_faults
+            if len(route) <= max_route_size and is_subset(route, trial.reached_faults):
                 self.routes[proxy] = [*(other for other in routes if not is_subset(route, other)), route]
                 changed = True
             else:
-                self._queue_diagnostic(proxy, tuple(fault for fault in route if fault in trial.touched), history)
+                self._queue_diagnostic(proxy, tuple(fault for fault in route if fault in trial.reached_faults), history)
         return changed
 
     def detect_caches(self, history: OutcomeHistory) -> bool:
@@ -122,7 +122,7 @@ class CallGraph:
         arrivals = {
             proxy: history.count_reaching(all_trials, [proxy])
             for proxy, routes in self.routes.items()
-            if () in routes and space.faults_at[proxy][0] not in space.global_faults
+            if () in routes and space.faults_by_proxy[proxy][0] not in space.global_faults
         }
         total = all_trials.bit_count()
         return {proxy: count / total for proxy, count in arrivals.items() if count < _RARE_SHARE * total}
@@ -174,7 +174,7 @@ class CallGraph:
         best_fault = None
         best_share = _FREQUENT_SHARE
         for fault in self._possible_causes(
-            proxy, (fault for other in self.routes for fault in self._space.faults_at[other])
+            proxy, (fault for other in self.routes for fault in self._space.faults_by_proxy[other])
         ):
             trials = history.touched_by((fault,)) & mask
             share = history.count_reaching(trials, [proxy]) / (trials.bit_count() + _SMOOTHING_TRIALS)
@@ -206,7 +206,7 @@ class CallGraph:
 
         `global_fault` is the fault that currently affects all requests, if any.
         """
-        self.possible_routes = [route for route in self.possible_routes if not self._space.broken.matches(route)]
+        self.possible_routes = [route for route in self.possible_routes if not self._space.weak_spots.matches(route)]
         for faults in self.possible_routes:
             if faults not in self._in_flight and self._space.global_fault_in(faults) == global_fault:
                 self._in_flight.add(faults)
@@ -217,15 +217,15 @@ class CallGraph:
         faults = trial.faults
         self._in_flight.discard(faults)
         if trial.outcome is not None and faults in self.possible_routes:
-            if not trial.touched:
+            if not trial.reached_faults:
                 self._untouched_counts[faults] += 1
-            if trial.touched or not faults or self._untouched_counts[faults] > _MAX_UNTOUCHED_DIAGNOSTICS:
+            if trial.reached_faults or not faults or self._untouched_counts[faults] > _MAX_UNTOUCHED_DIAGNOSTICS:
                 self.possible_routes.remove(faults)
 
     def feasible_sets(self) -> Iterator[FaultSet]:
         """Yield all sets that can touch one request and contain no weak spot, smallest first."""
         space = self._space
-        faults = [fault for proxy in self.routes for fault in space.faults_at[proxy]]
+        faults = [fault for proxy in self.routes for fault in space.faults_by_proxy[proxy]]
         level: dict[FaultSet, None] = {(): None}
         for _ in range(space.exploration.at_once):
             previous_level = level
@@ -235,6 +235,6 @@ class CallGraph:
                 for fault in faults:
                     if (extended := with_fault(base, fault)) in level or not space.can_add(base, fault):
                         continue
-                    if self.leads_to(base, fault) and not space.broken.matches_with(base, fault):
+                    if self.leads_to(base, fault) and not space.weak_spots.matches_with(base, fault):
                         level[extended] = None
                         yield extended

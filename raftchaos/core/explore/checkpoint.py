@@ -36,9 +36,9 @@ class ProxyTotals(Struct, array_like=True):
     """The traffic that has arrived at one proxy during the whole search."""
 
     requests: int = 0
-    marked: int = 0
+    with_token: int = 0
     """The number of requests that carried a trial token."""
-    rewritten: int = 0
+    with_altered_token: int = 0
     """The number of requests whose trial token was altered on the way."""
     other_protocols: int = 0
     grpc_calls: int = 0
@@ -90,7 +90,9 @@ def encode_checkpoint(checkpoint: SearchCheckpoint, endpoints: list[EndpointStat
 def _checkpoint_endpoint(endpoint: EndpointState, trial_cutoff: int) -> _EndpointCheckpoint:
     """Return an endpoint's checkpoint, with the evidence of the sets that had more than `trial_cutoff` trials."""
     sets = [
-        (faults, _compact(evidence)) for faults, evidence in endpoint.evidence.items() if evidence.issued > trial_cutoff
+        (faults, _compact(evidence))
+        for faults, evidence in endpoint.evidence.items()
+        if evidence.issued_count > trial_cutoff
     ]
     abandoned_tests = list(endpoint.triage.abandoned_tests.items())
     return _EndpointCheckpoint(endpoint.name, endpoint.baseline, endpoint.call_graph.routes, abandoned_tests, sets)
@@ -112,9 +114,9 @@ def load_checkpoint(findings: Findings, space: SearchSpace) -> tuple[SearchCheck
         )
     except (ValueError, zlib.error):
         # Another release wrote the checkpoint, so only the weak spots are known.
-        checkpoint = SearchCheckpoint(alpha_budget=AlphaBudget(taken=_ASSUMED_TESTS_IF_UNREADABLE))
+        checkpoint = SearchCheckpoint(alpha_budget=AlphaBudget(highest_number=_ASSUMED_TESTS_IF_UNREADABLE))
     if checkpoint.alpha_budget is not None:
-        checkpoint.alpha_budget = AlphaBudget(taken=checkpoint.alpha_budget.taken + _UNLOGGED_TESTS)
+        checkpoint.alpha_budget = AlphaBudget(highest_number=checkpoint.alpha_budget.highest_number + _UNLOGGED_TESTS)
     for test in checkpoint.tests:
         if not test.statistic.is_significant:
             test.statistic.interrupt()

@@ -53,21 +53,21 @@ class AlphaBudget(Struct, array_like=True):
     Ramdas, 2021).
     """
 
-    taken: int = 0
+    highest_number: int = 0
     """The highest test number that has been allocated."""
-    returned: list[int] = []
+    released_numbers: list[int] = []
     """A heap of the numbers that are free again."""
 
     def take(self) -> int:
         """Return the lowest free test number."""
-        if self.returned:
-            return heappop(self.returned)
-        self.taken += 1
-        return self.taken
+        if self.released_numbers:
+            return heappop(self.released_numbers)
+        self.highest_number += 1
+        return self.highest_number
 
     def release(self, number: int) -> None:
         """Make the number of a test that confirmed a weak spot available again."""
-        heappush(self.returned, number)
+        heappush(self.released_numbers, number)
 
 
 class ArmCounts(Struct, array_like=True):
@@ -96,7 +96,7 @@ class PairedTestState(Struct, array_like=True):
 
     endpoint: str
     number: int
-    counts_suspicious: bool
+    treats_suspicious_as_failure: bool
     """Whether responses that only look like errors count as failures. Such a test cannot confirm a weak spot."""
     global_fault: int | None
     statistic: PairedSequentialTest
@@ -194,10 +194,10 @@ class PairedTestRunner:
             touched = False
             for arm, trial, outcome in finished:
                 if outcome.result is ResponseClass.LOOKS_WRONG:
-                    failed[arm.faults] = self.state.counts_suspicious
+                    failed[arm.faults] = self.state.treats_suspicious_as_failure
                 else:
                     failed[arm.faults] = outcome.result is not ResponseClass.SERVED
-                touched |= trial.touched == self.faults
+                touched |= trial.reached_faults == self.faults
                 arm.add(outcome, failed[arm.faults])
             if not statistic.is_significant:
                 statistic.observe(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
@@ -287,9 +287,9 @@ class WeakSpotConfirmer:
         if not test.is_confirmed:
             if state.endpoint in endpoints:
                 endpoints[state.endpoint].triage.on_test_abandoned(test.faults)
-        elif state.counts_suspicious:
+        elif state.treats_suspicious_as_failure:
             # This is not a weak spot, so the test's part of the error budget may have been spent and is not released.
-            self._space.suspicious.add(test.faults)
+            self._space.suspicious_sets.add(test.faults)
         else:
             self.record_weak_spot(now_ms, state.endpoint, state.number, state.arms, endpoints)
 
@@ -305,14 +305,14 @@ class WeakSpotConfirmer:
         faults = arms[0].faults
         affected = [tested_endpoint]
         for name, endpoint in endpoints.items():
-            trials = endpoint.history.touched_by(faults) & endpoint.history.untouched_by(self._space.broken.sets)
+            trials = endpoint.history.touched_by(faults) & endpoint.history.untouched_by(self._space.weak_spots.sets)
             failures = endpoint.history.count_failed(trials)
             min_failures = 1 + _FAILURES_PER_BASELINE_RATE * endpoint.baseline.failure_rate
             if name != tested_endpoint and failures >= min_failures and 2 * failures > trials.bit_count():
                 affected.append(name)
             endpoint.on_weak_spot(faults)
         self.alpha_budget.release(test_number)
-        self._space.broken.add(faults)
+        self._space.weak_spots.add(faults)
         self._set_tests([test for test in self.tests if not is_subset(faults, test.faults)])
         summaries = tuple(arm.summary() for arm in arms)
         spot = WeakSpot(faults, tuple(affected[:_MAX_ENDPOINTS_PER_WEAK_SPOT]), summaries, round(now_ms / 1000, 1))

@@ -97,8 +97,8 @@ class EndpointState:
         """
         if evidence.holds or evidence.reason_to_stop(self.noisy):
             return False
-        if len(faults) > 2 or (self.space.suspicious.sets and self.space.suspicious.matches(faults)):
-            return evidence.touched - evidence.failed < SCREENING_TRIALS
+        if len(faults) > 2 or (self.space.suspicious_sets.sets and self.space.suspicious_sets.matches(faults)):
+            return evidence.touched_count - evidence.failed < SCREENING_TRIALS
         return True
 
     def undecided_reason(self, evidence: SetEvidence) -> UndecidedReason:
@@ -185,12 +185,12 @@ class EndpointState:
     def _evaluate(self, trial: Trial, outcome: TrialOutcome, sets: list[tuple[FaultSet, SetEvidence]]) -> None:
         """Count a valid trial, and reduce `sets` in place to those whose hold tests must observe it."""
         baseline = self.baseline
-        touched = trial.touched
+        touched = trial.reached_faults
         failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
         suspicious = (
             outcome.result is ResponseClass.LOOKS_WRONG
             and baseline.suspicious_rate < MAJORITY
-            and not self.space.suspicious.matches(touched)
+            and not self.space.suspicious_sets.matches(touched)
         )
         baseline_rate = baseline.conservative_suspicious_rate
         trial.counts_as_failure = failed or suspicious
@@ -201,13 +201,13 @@ class EndpointState:
         if self._evaluated_trials % _REVIEW_INTERVAL_TRIALS == 0:
             self._review_call_graph()
         self._measure(trial, outcome)
-        if self.space.broken.matches(touched):
+        if self.space.weak_spots.matches(touched):
             sets.clear()
             return
         if touched:
             self.triage.record(touched, failed, suspicious, baseline.failure_rate)
         for faults, evidence in sets:
-            evidence.issued += 1
+            evidence.issued_count += 1
             if not self._reach_by_fault.keys().isdisjoint(faults):
                 evidence.reach_probability = prod(self._reach_by_fault.get(fault, 1.0) for fault in faults)
             if faults == touched and not trial.counts_as_failure:
@@ -217,7 +217,7 @@ class EndpointState:
         if touched != trial.faults:
             sets[:] = [(faults, evidence) for faults, evidence in sets if is_subset(faults, touched)]
         for _, evidence in sets:
-            evidence.touched += 1
+            evidence.touched_count += 1
             evidence.failed += failed
             evidence.suspicious += suspicious
             evidence.expected_suspicious += baseline_rate
@@ -234,7 +234,9 @@ class EndpointState:
         self._sets_outdated |= graph.detect_fallbacks(graph.rarely_reached(history), history)
         self._sets_outdated |= graph.prune_routes(history)
         self._reach_by_fault = {
-            fault: share for proxy, share in graph.rarely_reached(history).items() for fault in space.faults_at[proxy]
+            fault: share
+            for proxy, share in graph.rarely_reached(history).items()
+            for fault in space.faults_by_proxy[proxy]
         }
 
     def _measure(self, trial: Trial, outcome: TrialOutcome) -> None:
@@ -245,9 +247,9 @@ class EndpointState:
             if baseline.is_noisy != self.noisy:
                 self.noisy = baseline.is_noisy
                 self.sets_version += 1
-        elif trial.touched == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
+        elif trial.reached_faults == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
             for fault in trial.faults:
-                proxy = self.space.proxy_of[fault]
+                proxy = self.space.proxy_by_fault[fault]
                 route = without_fault(trial.faults, fault)
                 if route in self.call_graph.routes.get(proxy, ()):
                     route_ms = baseline.median_ms + sum(self.extra_ms.get(other, 0.0) for other in route)
@@ -260,8 +262,8 @@ class EndpointState:
             self._recent_failures.remove(touched)
             for subset in subsets(touched, self.space.exploration.at_once):
                 if (evidence := self.evidence.get(subset)) is not None and evidence.failed:
-                    evidence.issued -= 1
-                    evidence.touched -= 1
+                    evidence.issued_count -= 1
+                    evidence.touched_count -= 1
                     evidence.failed -= 1
         self.evidence = {
             faults: evidence for faults, evidence in self.evidence.items() if not is_subset(weak_spot, faults)

@@ -102,10 +102,10 @@ class SearchEngine:
         self._exploration = exploration
         self._space = space = SearchSpace(exploration)
         for spot in logged.weak_spots:
-            space.broken.add(spot.faults)
+            space.weak_spots.add(spot.faults)
         self._checkpoint, endpoints = load_checkpoint(logged, space)
         for faults in self._checkpoint.suspicious_sets:
-            space.suspicious.add(faults)
+            space.suspicious_sets.add(faults)
         self._rng = SeededRandom(seed, term, self._checkpoint.trials_issued)
         self._now_ms = self._planned_ms = self._last_busy_ms = 1000 * logged.seconds
         self._started_ms = self._now_ms
@@ -173,22 +173,25 @@ class SearchEngine:
         """Add a report's traffic and injections to the totals, and detect a node that lacks the active global fault."""
         active = self._global_faults.active
         for observation in report.proxies:
-            if observation.proxy in self._space.faults_at:
+            if observation.proxy in self._space.faults_by_proxy:
                 totals = self._checkpoint.proxies.setdefault(observation.proxy, ProxyTotals())
                 totals.requests += observation.requests
-                totals.marked += len(observation.trial_numbers)
-                totals.rewritten += observation.rewritten
+                totals.with_token += len(observation.trial_numbers)
+                totals.with_altered_token += observation.with_altered_token
                 totals.other_protocols += observation.other_protocols
                 totals.grpc_calls += observation.grpc_calls
                 if (
                     active is not None
                     and report.global_fault != active
-                    and observation.proxy == self._space.proxy_of[active]
+                    and observation.proxy == self._space.proxy_by_fault[active]
                 ):
                     self._global_faults.on_node_out_of_sync(self._now_ms)
-        for counts in report.injected:
+        for counts in report.injection_counts:
             changed, answered = self._checkpoint.injected.get(counts.fault, (0, 0))
-            self._checkpoint.injected[counts.fault] = changed + counts.changed, answered + counts.answered
+            self._checkpoint.injected[counts.fault] = (
+                changed + counts.effect_count,
+                answered + counts.completed_requests,
+            )
 
     def _record_non_participants(self, endpoint: EndpointState, requests: int, failed: int) -> None:
         """Count requests without a token, and charge the failures that a global fault caused to the budget."""
@@ -229,11 +232,13 @@ class SearchEngine:
         space = self._space
         outcome = trial.outcome
         endpoint = self._endpoints.get(trial.endpoint)
-        trial.touched = tuple(
-            fault for fault in trial.faults if space.proxy_of[fault] in trial.calls or fault in space.global_faults
+        trial.reached_faults = tuple(
+            fault
+            for fault in trial.faults
+            if space.proxy_by_fault[fault] in trial.calls or fault in space.global_faults
         )
         failed = outcome is not None and outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
-        if failed and trial.touched:
+        if failed and trial.reached_faults:
             fails_anyway = (
                 endpoint is not None and endpoint.baseline.is_unhealthy and space.global_faults.issuperset(trial.faults)
             )
@@ -253,7 +258,7 @@ class SearchEngine:
             self._scheduler.samplers[endpoint.name].unused_sets.append(trial.faults)
         elif (
             outcome is not None
-            and trial.touched == (self._global_faults.active,)
+            and trial.reached_faults == (self._global_faults.active,)
             and not endpoint.baseline.is_unhealthy
         ):
             self._monitor_global_fault(endpoint, 1, failed)
@@ -369,7 +374,7 @@ class SearchEngine:
             is_relevant = bool(endpoint.call_graph.routes) or endpoint.request_rate(self._now_ms) >= min_rate
             if endpoint.baseline.controls >= INITIAL_CONTROLS and is_relevant:
                 for fault in sorted(space.global_faults):
-                    endpoint.assume_reached(space.proxy_of[fault])
+                    endpoint.assume_reached(space.proxy_by_fault[fault])
                 endpoint.update_sets()
         if self._exploration.look_only:
             return
@@ -471,7 +476,9 @@ class SearchEngine:
         propagation_by_proxy = {proxy_reach.proxy: proxy_reach.passing for proxy_reach in reach}
         settled = self._ending is ExplorationEndReason.SETTLED
         cells = list(
-            summary.build_cells(space, endpoints, self._confirmer.weak_spots, suspected, propagation_by_proxy, settled)
+            summary.build_fault_set_results(
+                space, endpoints, self._confirmer.weak_spots, suspected, propagation_by_proxy, settled
+            )
         )
         cells = [summary.downgrade_if_ineffective(self._checkpoint.injected, cell) for cell in cells]
         if self._exploration.look_only:
@@ -483,7 +490,7 @@ class SearchEngine:
             failed=self._failed,
             weak_spots=tuple(self._confirmer.weak_spots),
             reach=reach,
-            strains=tuple(summary.find_strains(space, endpoints)),
+            strains=tuple(summary.find_load_amplifications(space, endpoints)),
             unsearched=summary.unsearched_endpoints(endpoints),
             unsearched_share=summary.unsearched_share(endpoints, self._requests, self._participants),
             turn=global_test.fault if global_test else self._global_faults.active,
@@ -496,7 +503,7 @@ class SearchEngine:
             alpha_budget=self._confirmer.alpha_budget,
             global_fault_state=self._global_faults.state,
             tests=[test.state for test in self._confirmer.tests],
-            suspicious_sets=space.suspicious.sets,
+            suspicious_sets=space.suspicious_sets.sets,
         )
         free_bytes = limits.MAX_FINDINGS_BYTES - len(pack(findings)) - _ENCODING_OVERHEAD_BYTES
         encoded = b"" if self._ending else encode_checkpoint(checkpoint, endpoints, free_bytes // 3)

@@ -44,9 +44,9 @@ _CACHE_ALLOWANCE: Final = 4
 class SetEvidence(Struct, array_like=True, gc=False):
     """The counts of the coverage trials that included a set, and the state of its hold test."""
 
-    issued: int = 0
+    issued_count: int = 0
     """The number of evaluated trials that included the set, whether it touched their requests or not."""
-    touched: int = 0
+    touched_count: int = 0
     """The number of those trials in which the request reached all of the set's proxies."""
     failed: int = 0
     suspicious: int = 0
@@ -104,19 +104,19 @@ class SetEvidence(Struct, array_like=True, gc=False):
     @property
     def needs_solo_trial(self) -> bool:
         """Whether the set's next trial should have no other faults."""
-        return self.touched >= _SOLO_TRIALS_BEGIN_AFTER and self.solo_in_flight < self._missing_solo_successes
+        return self.touched_count >= _SOLO_TRIALS_BEGIN_AFTER and self.solo_in_flight < self._missing_solo_successes
 
     @property
     def is_unreachable(self) -> bool:
         """Whether the set rarely touches a request without help from another fault. Valid once trials have stopped."""
-        if not self.touched:
-            return self.issued * self.reach_probability >= _EXPECTED_TOUCHES_TO_RULE_OUT
+        if not self.touched_count:
+            return self.issued_count * self.reach_probability >= _EXPECTED_TOUCHES_TO_RULE_OUT
         return self.is_significant and not self.failed and self.suspicious <= 2 * self.expected_suspicious
 
     @property
-    def examined(self) -> float:
+    def weighted_trial_count(self) -> float:
         """The weighted number of the set's trials. A trial whose request the set did not touch has the weight 1/3."""
-        return self.touched + self.in_flight + (self.issued - self.touched) / 3
+        return self.touched_count + self.in_flight + (self.issued_count - self.touched_count) / 3
 
     @property
     def has_capacity(self) -> bool:
@@ -125,7 +125,7 @@ class SetEvidence(Struct, array_like=True, gc=False):
         As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore fails
         about once before it is suspected, however fast requests arrive.
         """
-        return self.in_flight <= self.touched - self.failed + (self.issued - self.touched) // 2
+        return self.in_flight <= self.touched_count - self.failed + (self.issued_count - self.touched_count) // 2
 
     def reason_to_stop(self, noisy: bool) -> UndecidedReason:
         """Return why more trials of the set are not worthwhile, or `UndecidedReason.NONE` if they are.
@@ -140,17 +140,19 @@ class SetEvidence(Struct, array_like=True, gc=False):
 
         failures = self.failed + max(0.0, self.suspicious - self.expected_suspicious)
         fails_too_often = (
-            failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched and self.e_value < 1
+            failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched_count and self.e_value < 1
         )
         extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.expected_suspicious)
         max_touched = _MAX_TOUCHED_IF_NOISY if noisy else _MAX_TOUCHED + extra_touched
-        if self.touched >= max_touched or fails_too_often:
+        if self.touched_count >= max_touched or fails_too_often:
             return UndecidedReason.ERROR_TEXT if self.suspicious > self.failed else UndecidedReason.FAILS_SOMETIMES
 
         # A set that has touched nothing continues until chance is ruled out, if that is possible within the limit.
-        expected_touches = self.issued * self.reach_probability
+        expected_touches = self.issued_count * self.reach_probability
         attainable_touches = allowance * _MAX_ISSUED * self.reach_probability
-        if not self.touched and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:
+        if not self.touched_count and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:
             return UndecidedReason.NONE
-        max_issued = allowance * min(_MAX_ISSUED, _MAX_ISSUED_WITHOUT_TOUCH + _MAX_ISSUED_PER_TOUCH * self.touched)
-        return UndecidedReason.RARE if self.issued > max_issued else UndecidedReason.NONE
+        max_issued = allowance * min(
+            _MAX_ISSUED, _MAX_ISSUED_WITHOUT_TOUCH + _MAX_ISSUED_PER_TOUCH * self.touched_count
+        )
+        return UndecidedReason.RARE if self.issued_count > max_issued else UndecidedReason.NONE

@@ -61,22 +61,22 @@ class SearchSpace:
 
     def __init__(self, exploration: Exploration) -> None:
         self.exploration = exploration
-        self.proxy_of = [candidate.proxy for candidate in exploration.candidates]
+        self.proxy_by_fault = [candidate.proxy for candidate in exploration.candidates]
         """The proxy of each fault."""
-        self.faults_at: dict[str, list[int]] = {}
+        self.faults_by_proxy: dict[str, list[int]] = {}
         """The faults of each proxy."""
-        for fault, proxy in enumerate(self.proxy_of):
-            self.faults_at.setdefault(proxy, []).append(fault)
+        for fault, proxy in enumerate(self.proxy_by_fault):
+            self.faults_by_proxy.setdefault(proxy, []).append(fault)
         self.global_faults = frozenset(
             fault for fault, candidate in enumerate(exploration.candidates) if candidate.everybody
         )
         """The faults that cannot be limited to single requests."""
-        self.broken = FaultSetIndex(exploration.known)
+        self.weak_spots = FaultSetIndex(exploration.known)
         """The sets that break the service, whether found by the search or listed as known in the experiment."""
-        self.suspicious = FaultSetIndex()
+        self.suspicious_sets = FaultSetIndex()
         """The sets that are confirmed to cause responses that look like errors."""
-        fault_count = len(self.proxy_of)
-        pair_count = (fault_count**2 - sum(len(faults) ** 2 for faults in self.faults_at.values())) // 2
+        fault_count = len(self.proxy_by_fault)
+        pair_count = (fault_count**2 - sum(len(faults) ** 2 for faults in self.faults_by_proxy.values())) // 2
         self.hold_threshold = (fault_count + (pair_count if exploration.at_once > 1 else 0)) / ALPHA
         """The e-value that proves a set harmless, with a Bonferroni correction for all single faults and pairs."""
 
@@ -88,4 +88,4 @@ class SearchSpace:
         """Return whether `fault` can join a set, which may have one fault per proxy and one global fault."""
         if fault in self.global_faults and self.global_fault_in(faults) is not None:
             return False
-        return all(self.proxy_of[other] != self.proxy_of[fault] for other in faults)
+        return all(self.proxy_by_fault[other] != self.proxy_by_fault[fault] for other in faults)

@@ -101,7 +101,7 @@ class ProxyObservation(Record, frozen=True, array_like=True):
     proxy: Text
     requests: Count
     """The number of HTTP/1.1 requests and gRPC calls, with or without a trial token."""
-    rewritten: Count
+    with_altered_token: Count
     """The number of requests whose token was altered on the way, and was therefore ignored."""
     other_protocols: Count
     """The number of exchanges or connections of other protocols."""
@@ -115,9 +115,9 @@ class InjectionCounts(Record, frozen=True, array_like=True):
     """The effect of one candidate fault. A fault may have none if it does not suit the protocol or the responses."""
 
     fault: FaultIndex
-    changed: Count
+    effect_count: Count
     """The number of times that the fault changed anything."""
-    answered: Count
+    completed_requests: Count
     """The number of requests whose token named the fault and whose client received a complete response."""
 
 
@@ -125,11 +125,11 @@ class TrialReport(Record, frozen=True, omit_defaults=True):
     """The observations of a node's proxies since its last report. A report may be lost, but is never duplicated."""
 
     outcomes: tuple[TrialOutcome, ...] = ()
-    unused: tuple[Count, ...] = ()
+    unused_trial_numbers: tuple[Count, ...] = ()
     """The numbers of the trials that were replaced or expired before any request got them."""
     endpoints: tuple[NonParticipantCounts, ...] = ()
     proxies: tuple[ProxyObservation, ...] = ()
-    injected: tuple[InjectionCounts, ...] = ()
+    injection_counts: tuple[InjectionCounts, ...] = ()
     """The effects of the candidate faults. Several items for the same fault add up."""
     global_fault: FaultIndex | None = None
     """The global fault that has been active on this node without interruption since the last report."""
@@ -166,17 +166,17 @@ def merge_reports(reports: Sequence[TrialReport]) -> TrialReport:
             proxies[observation.proxy] = ProxyObservation(
                 observation.proxy,
                 earlier.requests + observation.requests,
-                earlier.rewritten + observation.rewritten,
+                earlier.with_altered_token + observation.with_altered_token,
                 earlier.other_protocols + observation.other_protocols,
                 earlier.trial_numbers + observation.trial_numbers,
                 earlier.grpc_calls + observation.grpc_calls,
             )
     return TrialReport(
         outcomes=tuple(outcome for report in reports for outcome in report.outcomes),
-        unused=tuple(number for report in reports for number in report.unused),
+        unused_trial_numbers=tuple(number for report in reports for number in report.unused_trial_numbers),
         endpoints=tuple(endpoints.values()),
         proxies=tuple(proxies.values()),
-        injected=tuple(counts for report in reports for counts in report.injected),
+        injection_counts=tuple(counts for report in reports for counts in report.injection_counts),
         global_fault=global_faults.pop() if len(global_faults) == 1 else None,
         oldest_open_trial=min(
             (report.oldest_open_trial for report in reports if report.oldest_open_trial is not None), default=None

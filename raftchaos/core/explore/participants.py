@@ -64,7 +64,11 @@ def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
     The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is about
     to start, and longer for a lost node whose proxies no other node runs.
     """
-    if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or task.searched.over:
+    if (
+        task.orchestration.explore is None
+        or task.status is not TaskStatus.RUNNING
+        or task.exploration_progress.end_reason
+    ):
         return False
     starting = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
     if any(now_ms - run.planned_ms < _START_TIMEOUT_MS for run in starting):
@@ -85,4 +89,7 @@ def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
     if not unsettled:
         return True
     run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled)
-    return now_ms - max(task.started_ms, task.resting_ms, state.leader_ms, *run_ends_ms) >= _RECOVERY_TIMEOUT_MS
+    return (
+        now_ms - max(task.started_ms, task.awaiting_health_since_ms, state.leader_ms, *run_ends_ms)
+        >= _RECOVERY_TIMEOUT_MS
+    )

@@ -59,10 +59,10 @@ def truncate_findings(exploration: Exploration, findings: Findings, count: int) 
 
 def is_write_due(task: Task, findings: Findings, age_seconds: float) -> bool:
     """Return whether `findings` should replace the task's findings, which were written `age_seconds` ago."""
-    stored = task.searched.findings
+    stored = task.exploration_progress.findings
     if findings == stored or age_seconds < MIN_WRITE_INTERVAL_SECONDS:
         return False
-    is_stopped = task.status is not TaskStatus.RUNNING or bool(task.searched.over)
+    is_stopped = task.status is not TaskStatus.RUNNING or bool(task.exploration_progress.end_reason)
     return (
         is_stopped
         or _critical_state(findings) != _critical_state(stored)

@@ -96,7 +96,7 @@ class FaultSampler:
         The likeliest weak spots are sets that break a fallback, and sets whose delays add up to too much.
         """
         endpoint = self.endpoint
-        examined = evidence.examined + extra_trials
+        examined = evidence.weighted_trial_count + extra_trials
         if len(faults) == 1 or evidence.streak >= SCREENING_TRIALS:
             return examined
         expected_ms = endpoint.baseline.median_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
@@ -129,7 +129,7 @@ class FaultSampler:
         """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
         endpoint = self.endpoint
         return not any(
-            evidence.touched < SCREENING_TRIALS
+            evidence.touched_count < SCREENING_TRIALS
             and endpoint.space.global_fault_in(faults) == global_fault
             and endpoint.is_open(faults, evidence)
             for faults, evidence in endpoint.evidence.items()
@@ -161,14 +161,14 @@ class FaultSampler:
         has_unknown_latency = any(fault not in endpoint.extra_ms for fault in faults)
         if (
             has_unknown_latency
-            or endpoint.space.suspicious.matches(faults)
+            or endpoint.space.suspicious_sets.matches(faults)
             or endpoint.evidence[faults].needs_solo_trial
         ):
             return faults
         return self._fill(faults)
 
     def _is_allowed(self, faults: FaultSet) -> bool:
-        return not self._suspects.matches(faults) and not self.endpoint.space.broken.matches(faults)
+        return not self._suspects.matches(faults) and not self.endpoint.space.weak_spots.matches(faults)
 
     def _has_capacity(self, faults: FaultSet) -> bool:
         """Return whether the set and its subsets may all have another trial in flight."""
@@ -185,7 +185,7 @@ class FaultSampler:
         sets = (
             with_fault(routes[0], fault)
             for proxy, routes in endpoint.call_graph.routes.items()
-            for fault in endpoint.space.faults_at[proxy]
+            for fault in endpoint.space.faults_by_proxy[proxy]
             if len(endpoint.baseline.solo_samples.get(fault, ())) < MIN_SOLO_SAMPLES
         )
         eligible = [
@@ -250,7 +250,8 @@ class FaultSampler:
                 break
             _, risk = scores.pop(best_fault)
             excluded = any(
-                index.matches_with(faults, best_fault) for index in (space.broken, self._suspects, space.suspicious)
+                index.matches_with(faults, best_fault)
+                for index in (space.weak_spots, self._suspects, space.suspicious_sets)
             )
             if not excluded and endpoint.call_graph.leads_to(faults, best_fault):
                 faults = with_fault(faults, best_fault)
@@ -265,15 +266,18 @@ class FaultSampler:
             return evidence.has_capacity
         tolerated_failure_rate = _FAILURE_RATE_MARGIN + 2 * self.endpoint.baseline.failure_rate
         fails_often = (
-            evidence.failed >= _MIN_FAILURES_TO_ISOLATE and evidence.failed > evidence.touched * tolerated_failure_rate
+            evidence.failed >= _MIN_FAILURES_TO_ISOLATE
+            and evidence.failed > evidence.touched_count * tolerated_failure_rate
         )
-        is_masked = evidence.issued >= 4 + 8 * evidence.touched  # Few of its trials reach all of its proxies.
+        is_masked = (
+            evidence.issued_count >= 4 + 8 * evidence.touched_count
+        )  # Few of its trials reach all of its proxies.
         return evidence.has_capacity and not fails_often and not is_masked
 
     def _rescore(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
         """Return the gain and risk of each fault that remains eligible once `added` is part of the trial."""
         evidence_by_set = self.endpoint.evidence
-        proxy_of = self.endpoint.space.proxy_of
+        proxy_of = self.endpoint.space.proxy_by_fault
         new_scores = {}
         for fault, (gain, risk) in scores.items():
             pair = (fault, added) if fault < added else (added, fault)
@@ -282,7 +286,7 @@ class FaultSampler:
                 if proxy_of[fault] != proxy_of[added]:
                     new_scores[fault] = gain, risk
             elif self._is_combinable(evidence):
-                new_scores[fault] = gain + 1 / (1 + evidence.examined), risk + _failure_risk(pair, evidence)
+                new_scores[fault] = gain + 1 / (1 + evidence.weighted_trial_count), risk + _failure_risk(pair, evidence)
         return new_scores
 
 

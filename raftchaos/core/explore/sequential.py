@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.core.evaluation.verdict import effect_count
 from raftchaos.core.fsm import run_reasons
-from raftchaos.core.fsm.commands import JudgeStep
+from raftchaos.core.fsm.commands import RecordStepEvaluation
 from raftchaos.core.fsm.progress import Progress, SlotState
 from raftchaos.model.explore.findings import (
     ArmResult,
@@ -99,23 +99,31 @@ def _was_lost(run: Run) -> bool:
     )
 
 
-def record_evaluated_set(task: Task, runs: Sequence[Run], command: JudgeStep) -> tuple[Task, JudgeStep]:
+def record_evaluated_set(
+    task: Task, runs: Sequence[Run], command: RecordStepEvaluation
+) -> tuple[Task, RecordStepEvaluation]:
     """Return the task with the counts of an evaluated set, and the evaluation to apply.
 
     A set is run a second time if one of its runs was lost, or if the service broke and something other than the faults
     may be the cause. The first evaluation is then replaced by an unclear one.
     """
-    counts = dict(task.searched.counts)
-    confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.rest)
-    is_first_attempt = command.step not in counts and not task.searched.over
+    counts = dict(task.exploration_progress.step_counts)
+    confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.needs_recovery)
+    is_first_attempt = command.step not in counts and not task.exploration_progress.end_reason
     should_repeat = is_first_attempt and confounded and command.survival is not Survival.BROKE
     counts[command.step] = max(
-        command.under, key=lambda probe_counts: (probe_counts.bad, probe_counts.asked), default=CountsUnderFaults()
+        command.probe_counts,
+        key=lambda probe_counts: (probe_counts.bad, probe_counts.asked),
+        default=CountsUnderFaults(),
     )
-    search_state = replace(task.searched, counts=tuple(counts.items()), again=command.step if should_repeat else None)
+    search_state = replace(
+        task.exploration_progress,
+        step_counts=tuple(counts.items()),
+        repeated_step=command.step if should_repeat else None,
+    )
     if should_repeat:
-        command = replace(command, survival=Survival.UNCLEAR, doubt=None)
-    return replace(task, searched=search_state), command
+        command = replace(command, survival=Survival.UNCLEAR, inconclusive_reason=None)
+    return replace(task, exploration_progress=search_state), command
 
 
 def findings_of(progress: Progress) -> Findings:
@@ -123,7 +131,7 @@ def findings_of(progress: Progress) -> Findings:
     task = progress.task
     sets = list(set_states(progress))
     steps = task.orchestration.steps
-    counts = dict(task.searched.counts)
+    counts = dict(task.exploration_progress.step_counts)
     counts_by_set = {faults: counts.get(index, CountsUnderFaults()) for index, faults, _ in sets}
 
     def seconds_since_start(at_ms: int) -> float:
@@ -135,7 +143,7 @@ def findings_of(progress: Progress) -> Findings:
 
     remaining = [index for index, _, state in sets if state is FaultSetState.OPEN]
     requests = sum(step_counts.asked for step_counts in counts.values())
-    if task.searched.over == run_reasons.FAILURE_BUDGET_SPENT:
+    if task.exploration_progress.end_reason == run_reasons.FAILURE_BUDGET_SPENT:
         ending = ExplorationEndReason.BUDGET
     elif remaining:
         ending = ExplorationEndReason.NONE

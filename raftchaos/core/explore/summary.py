@@ -72,23 +72,23 @@ def header_reach(
 ) -> tuple[ProxyReach, ...]:
     """Return how well the trial header propagates to each proxy. This is meaningful only after enough trials."""
     entries = []
-    for proxy in space.faults_at:
+    for proxy in space.faults_by_proxy:
         totals = totals_by_proxy.get(proxy, ProxyTotals())
         if not totals.requests:
             propagation = HeaderPropagation.NOT_HTTP if totals.other_protocols else HeaderPropagation.UNUSED
-        elif not totals.marked:
-            propagation = HeaderPropagation.REWRITTEN if totals.rewritten else HeaderPropagation.DROPPED
+        elif not totals.with_token:
+            propagation = HeaderPropagation.REWRITTEN if totals.with_altered_token else HeaderPropagation.DROPPED
         else:
             propagation = (
                 HeaderPropagation.SOMETIMES if _loses_header(proxy, totals, endpoints) else HeaderPropagation.ARRIVES
             )
-        entries.append(ProxyReach(proxy, propagation, totals.requests, totals.marked, totals.grpc_calls))
+        entries.append(ProxyReach(proxy, propagation, totals.requests, totals.with_token, totals.grpc_calls))
     return tuple(entries)
 
 
 def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointState]) -> bool:
     """Return whether a proxy gets more requests without a token than the non-participants can account for."""
-    if not totals.rewritten and any(
+    if not totals.with_altered_token and any(
         endpoint.breaker.is_confirmed and proxy not in endpoint.baseline.initial_reach for endpoint in endpoints
     ):
         # An open circuit breaker sent non-participants to this fallback proxy. The trials of that period were
@@ -101,12 +101,14 @@ def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointS
         share_not_reaching = 1 - baseline.controls_reaching.get(proxy, 0) / controls
         expected += baseline.non_participants * calls / controls
         variance += (baseline.non_participants / controls) ** 2 * (calls * share_not_reaching + 1)
-    unexplained = totals.requests - totals.marked - expected
+    unexplained = totals.requests - totals.with_token - expected
     lower_bound = unexplained - _LOSS_STANDARD_DEVIATIONS * sqrt(variance)
-    return max(lower_bound, totals.rewritten) > _LOSS_TOLERANCE_REQUESTS + _LOSS_TOLERANCE_SHARE * totals.requests
+    return (
+        max(lower_bound, totals.with_altered_token) > _LOSS_TOLERANCE_REQUESTS + _LOSS_TOLERANCE_SHARE * totals.requests
+    )
 
 
-def build_cells(
+def build_fault_set_results(
     space: SearchSpace,
     endpoints: Sequence[EndpointState],
     spots: Sequence[WeakSpot],
@@ -133,7 +135,7 @@ def build_cells(
     for faults in (cell.faults for cell in fault_sets_to_settle(space.exploration, Findings(weak_spots=tuple(spots)))):
         if faults in broken:
             yield FaultSetResult(faults, FaultSetState.BROKEN, broken[faults].requests, broken[faults].failed)
-        elif space.suspicious.matches(faults):
+        elif space.suspicious_sets.matches(faults):
             yield FaultSetResult(
                 faults,
                 FaultSetState.UNDECIDED,
@@ -158,7 +160,7 @@ def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[Fa
 
 def _total_counts(results: Sequence[tuple[EndpointState, SetEvidence]]) -> tuple[int, int]:
     """Return the numbers of touched and of failed requests, summed over the endpoints."""
-    return sum(evidence.touched for _, evidence in results), sum(evidence.failed for _, evidence in results)
+    return sum(evidence.touched_count for _, evidence in results), sum(evidence.failed for _, evidence in results)
 
 
 def downgrade_if_ineffective(injected: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
@@ -211,10 +213,10 @@ def _unexamined_cell(
     global.
     """
     tokens_invisible = any(
-        fault not in space.global_faults and propagation_by_proxy[space.proxy_of[fault]] in _TOKENS_INVISIBLE
+        fault not in space.global_faults and propagation_by_proxy[space.proxy_by_fault[fault]] in _TOKENS_INVISIBLE
         for fault in faults
     )
-    unused = any(propagation_by_proxy[space.proxy_of[fault]] is HeaderPropagation.UNUSED for fault in faults)
+    unused = any(propagation_by_proxy[space.proxy_by_fault[fault]] is HeaderPropagation.UNUSED for fault in faults)
     if not unused and (tokens_invisible or space.global_faults.issuperset(faults)):
         return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
     return FaultSetResult(faults, FaultSetState.NEVER_TOGETHER, 0, 0)
@@ -224,19 +226,19 @@ def with_usage_count(space: SearchSpace, endpoints: Sequence[EndpointState], cel
     """Return the cell for a search that only observes traffic, with the number of requests that reached its proxies."""
     if cell.state is not FaultSetState.OPEN:
         return cell
-    proxies = [space.proxy_of[fault] for fault in cell.faults if fault not in space.global_faults]
+    proxies = [space.proxy_by_fault[fault] for fault in cell.faults if fault not in space.global_faults]
     count = sum(endpoint.history.count_reaching(endpoint.history.touched_by(()), proxies) for endpoint in endpoints)
     return FaultSetResult(cell.faults, FaultSetState.OPEN if count else FaultSetState.NEVER_TOGETHER, count, 0)
 
 
-def find_strains(space: SearchSpace, endpoints: Sequence[EndpointState]) -> Iterator[LoadAmplification]:
+def find_load_amplifications(space: SearchSpace, endpoints: Sequence[EndpointState]) -> Iterator[LoadAmplification]:
     """Yield the faults that multiply the calls to their proxy or the concurrent requests, or cause long waits.
 
     By Little's law, the number of concurrent requests grows in proportion to their duration.
     """
     weighted = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
     total_normal_ms = sum(weight * baseline.median_ms for baseline, weight in weighted)
-    for fault, proxy in enumerate(space.proxy_of):
+    for fault, proxy in enumerate(space.proxy_by_fault):
         calls_without = calls_with = 1.0  # These are taken from the endpoint with the highest ratio.
         total_extra_ms = wait_ms = 0.0
         for baseline, weight in weighted:
@@ -261,7 +263,7 @@ def find_strains(space: SearchSpace, endpoints: Sequence[EndpointState]) -> Iter
             fault, round(calls_without, 1), round(float(calls_with), 1), round(concurrency_factor, 1), round(wait_ms, 1)
         )
         causes_retries = calls_with >= _MIN_RETRY_FACTOR * calls_without
-        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or strain.piles_up:
+        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or strain.may_exhaust_pools:
             yield strain
 
 
@@ -309,7 +311,11 @@ def estimate_remaining_seconds(space: SearchSpace, endpoints: Sequence[EndpointS
                 successes = (
                     SCREENING_TRIALS if len(faults) > 2 else successes_needed(evidence.e_value, space.hold_threshold)
                 )
-                trials = successes * (evidence.issued + _SMOOTHING_TRIALS) / (evidence.touched + _SMOOTHING_TRIALS)
+                trials = (
+                    successes
+                    * (evidence.issued_count + _SMOOTHING_TRIALS)
+                    / (evidence.touched_count + _SMOOTHING_TRIALS)
+                )
                 needed_trials.setdefault(space.global_fault_in(faults), []).append(trials)
         trial_size = (
             min(_TYPICAL_FAULTS_PER_TRIAL, len(endpoint.call_graph.routes)) if space.exploration.at_once > 1 else 1

@@ -96,12 +96,12 @@ class FailureTriage:
         space = self._space
         max_set_size = space.exploration.at_once
         assumed_rate = min(_MAX_BACKGROUND_RATE, _BACKGROUND_RATE_MARGIN + background_rate)
-        unexplained_trials = self._history.untouched_by([*space.broken.sets, *under_test.sets])
+        unexplained_trials = self._history.untouched_by([*space.weak_spots.sets, *under_test.sets])
         nominations = []
         for touched, failure in list(self._failures.items()):
             if under_test.matches(touched):
                 failure.likeliest_cause = next(faults for faults in under_test.sets if is_subset(faults, touched))
-            elif space.broken.matches(touched) or (failure.suspicious and space.suspicious.matches(touched)):
+            elif space.weak_spots.matches(touched) or (failure.suspicious and space.suspicious_sets.matches(touched)):
                 del self._failures[touched]
             elif failure.likeliest_cause not in self._in_flight:
                 odds, failure.likeliest_cause = self._likeliest_cause(
@@ -165,7 +165,7 @@ class FailureTriage:
         if trial.outcome is None:
             return
         self._unevaluated.add(trial.faults)
-        passed = trial.outcome.result is ResponseClass.SERVED or trial.touched != trial.faults
+        passed = trial.outcome.result is ResponseClass.SERVED or trial.reached_faults != trial.faults
         for failure in self._failures.values():
             if failure.likeliest_cause == trial.faults:
                 failure.diagnostic_count += 1

@@ -61,7 +61,7 @@ class Trial:
     """Whether the request met an open circuit breaker, or it is uncertain which global fault was active."""
     during_outage: bool = False
     """Whether the endpoint was failing without faults when the trial was issued."""
-    touched: FaultSet = ()
+    reached_faults: FaultSet = ()
     """The faults whose proxies the request reached, and the global fault. This is set when the trial is closed."""
     counts_as_failure: bool = False
     baseline_rate: float = 0.0
@@ -107,7 +107,7 @@ class TrialTracker:
                 trial.ended_ms = now_ms
                 self._awaiting_join.append(outcome.trial_number)
         closed = []
-        for number in report.unused:
+        for number in report.unused_trial_numbers:
             if (trial := self.in_flight.get(number)) is not None and trial.outcome is None:
                 trial.unused = True
                 closed.append(self._close(number))

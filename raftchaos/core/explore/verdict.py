@@ -6,7 +6,7 @@ is *inconclusive*, and the explanation lists the *gaps*: what the search did not
 
 The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults. A *cell*
 is the result for one fault or pair, and a set *held* if it proved harmless. A *global fault* affects all requests;
-`last_turn` is the most recent one.
+`last_global_fault` is the most recent one.
 """
 
 from __future__ import annotations
@@ -108,22 +108,22 @@ def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
     ordinary_conclusion = conclude(progress, evaluation)
     if ordinary_conclusion.status is TaskStatus.REVERT_FAILED or not task.targets:
         return ordinary_conclusion
-    status = task.final or TaskStatus.COMPLETED
-    weak_spots = _new_weak_spots(exploration, task.searched.findings)
+    status = task.final_status or TaskStatus.COMPLETED
+    weak_spots = _new_weak_spots(exploration, task.exploration_progress.findings)
     aborted = aborted_for_steady_state(task)
-    if aborted or evaluation.broken:
+    if aborted or evaluation.recovery_failure:
         breach = (
             ordinary_conclusion.explanation
             if aborted
-            else Explanation.of(ReasonCategory.STEADY_STATE, evaluation.broken)
+            else Explanation.of(ReasonCategory.STEADY_STATE, evaluation.recovery_failure)
         )
         return Conclusion(status, Verdict.FAILED, _explain_breach(progress, exploration, breach).extended(weak_spots))
     if weak_spots:
-        cost = _cost(task.searched.findings)
+        cost = _cost(task.exploration_progress.findings)
         return Conclusion(
             status, Verdict.FAILED, Explanation.of(None, weak_spots, cost, _caveat(progress, exploration))
         )
-    if task.final is not None:
+    if task.final_status is not None:
         return ordinary_conclusion
     return Conclusion(status, *_verdict_without_weak_spots(progress, exploration, evaluation))
 
@@ -135,15 +135,15 @@ def _explain_breach(progress: Progress, exploration: Exploration, breach: Explan
         if inner_category is None:
             return breach
         return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nestable_reasons(breach)))
-    search_state = progress.task.searched
+    search_state = progress.task.exploration_progress
     global_fault = ""
     if (
-        search_state.last_turn is not None
-        and not 0 < search_state.turn_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
+        search_state.last_global_fault is not None
+        and not 0 < search_state.global_fault_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
     ):
-        global_fault = str(exploration.candidates[search_state.last_turn])
+        global_fault = str(exploration.candidates[search_state.last_global_fault])
     reason = BystandersSuffered(
-        inner_category, _nestable_reasons(breach), global_fault, bool(search_state.turn_ended_ms)
+        inner_category, _nestable_reasons(breach), global_fault, bool(search_state.global_fault_ended_ms)
     )
     return Explanation.of(ReasonCategory.STEADY_STATE, reason)
 
@@ -151,7 +151,7 @@ def _explain_breach(progress: Progress, exploration: Exploration, breach: Explan
 def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | MoreWeakSpotsPossible | None:
     """Return why a search that found weak spots may have missed others."""
     task = progress.task
-    if task.final is not None:
+    if task.final_status is not None:
         status_says_all = task.explanation.reasons in ((), (CancelRequested(),))
         return (
             None
@@ -160,7 +160,11 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
         )
     if exploration.is_sequential:
         return None
-    gaps = tuple(_undecided_set_gaps(progress, exploration, fault_sets_to_settle(exploration, task.searched.findings)))
+    gaps = tuple(
+        _undecided_set_gaps(
+            progress, exploration, fault_sets_to_settle(exploration, task.exploration_progress.findings)
+        )
+    )
     return MoreWeakSpotsPossible(gaps) if gaps else None
 
 
@@ -172,15 +176,15 @@ def _nestable_reasons(explanation: Explanation) -> tuple[ExperimentReason, ...]:
 def _verdict_without_weak_spots(
     progress: Progress, exploration: Exploration, evaluation: Evaluation
 ) -> tuple[Verdict, Explanation]:
-    search_state = progress.task.searched
+    search_state = progress.task.exploration_progress
     findings = search_state.findings
     if violated := first_assertion(evaluation, held=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
-    if search_state.over == run_reasons.DEFECT:
+    if search_state.end_reason == run_reasons.INTERNAL_ERROR:
         return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
     if exploration.is_sequential:
         return _verdict_of_sequential_search(progress, exploration, evaluation)
-    if not findings.requests and exploration.entry in search_state.absent:
+    if not findings.requests and exploration.entry in search_state.absent_proxies:
         return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
         return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
@@ -198,8 +202,12 @@ def _verdict_without_weak_spots(
         rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
         return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
     # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
-    if evaluation.unknown and any(probe.whole.bad or probe.unknown for probe in evaluation.probes):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if evaluation.inconclusive_reason and any(
+        probe.counts_since_first_fault.bad or probe.not_run for probe in evaluation.probes
+    ):
+        return Verdict.INCONCLUSIVE, Explanation.of(
+            ReasonCategory.UNKNOWN, evaluation.inconclusive_reason, no_weak_spot
+        )
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
 
@@ -209,7 +217,7 @@ def _verdict_without_weak_spots(
         _summarize_held_sets(no_weak_spot, len(cells), _set_unit(exploration, cells), unreached_sets),
         _cost(findings),
         EndpointsLeftOut(unsearched) if unsearched else None,
-        NotTriedTogether(NameSample.of(exploration.mutually_exclusive_proxies, _MAX_NAMES))
+        NotTriedTogether(NameSample.from_names(exploration.mutually_exclusive_proxies, _MAX_NAMES))
         if exploration.mutually_exclusive_proxies
         else None,
     )
@@ -219,14 +227,16 @@ def _verdict_of_sequential_search(
     progress: Progress, exploration: Exploration, evaluation: Evaluation
 ) -> tuple[Verdict, Explanation]:
     """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
-    findings = progress.task.searched.findings
+    findings = progress.task.exploration_progress.findings
     sets = list(sequential.set_states(progress))
     gap = _gap_in_sets(progress, exploration, evaluation, sets)
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
     if gap:
         return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
-    if evaluation.unknown:
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, evaluation.unknown, no_weak_spot)
+    if evaluation.inconclusive_reason:
+        return Verdict.INCONCLUSIVE, Explanation.of(
+            ReasonCategory.UNKNOWN, evaluation.inconclusive_reason, no_weak_spot
+        )
     if undecided := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
     unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
@@ -252,7 +262,9 @@ def _gap_in_sets(
     exercised = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
     idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
     if idle_faults:
-        return CandidatesTouchedNothing(NameSample.of(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES))
+        return CandidatesTouchedNothing(
+            NameSample.from_names(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES)
+        )
     return None
 
 
@@ -274,12 +286,12 @@ def _summarize_held_sets(
 
 def _obstacle_of_step(progress: Progress, step: int, evaluation: Evaluation) -> SearchObstacle | SteadyStateReason:
     """Return why the set that ran as this step has no result."""
-    if progress.task.searched.over == run_reasons.FAILURE_BUDGET_SPENT:
+    if progress.task.exploration_progress.end_reason == run_reasons.FAILURE_BUDGET_SPENT:
         return FailureBudgetSpent()
-    if progress.task.searched.over:
+    if progress.task.exploration_progress.end_reason:
         return SearchOutOfTime(samples_customers=False)
-    if evaluation.unknown:
-        return evaluation.unknown
+    if evaluation.inconclusive_reason:
+        return evaluation.inconclusive_reason
     for run in progress.runs:
         if run.id.step == step and run.reason not in _UNINFORMATIVE_RUN_REASONS:
             return SetRunEnded(run.reason)
@@ -306,7 +318,7 @@ def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRec
     for problem in _HEADER_PROBLEMS:
         if proxies := [proxy for proxy, propagation in problem_by_proxy.items() if propagation is problem]:
             yield ProxiesNotReached(
-                NameSample.of(proxies, _MAX_NAMES),
+                NameSample.from_names(proxies, _MAX_NAMES),
                 problem,
                 exploration.header,
                 exploration.entry,
@@ -328,7 +340,7 @@ def _header_problems(exploration: Exploration, search_state: ExplorationRecord) 
             if candidate.everybody
             else propagation is HeaderPropagation.ARRIVES
         )
-        is_unobserved = propagation is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent
+        is_unobserved = propagation is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent_proxies
         if not (is_reachable or is_unobserved or (index,) in exploration.known):
             problems[candidate.proxy] = propagation
     return problems
@@ -338,7 +350,7 @@ def _undecided_set_gaps(
     progress: Progress, exploration: Exploration, cells: list[FaultSetResult]
 ) -> Iterator[SearchGap]:
     """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
-    search_state = progress.task.searched
+    search_state = progress.task.exploration_progress
     findings = search_state.findings
     unreached = _header_problems(exploration, search_state)
 
@@ -347,7 +359,7 @@ def _undecided_set_gaps(
         if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached):
             return False
         # If a proxy was absent from the search, the result "never used together" proves nothing.
-        return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent)
+        return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent_proxies)
 
     undecided = [cell for cell in cells if is_undecided(cell)]
     if undecided:
@@ -364,11 +376,11 @@ def _main_obstacle(
     progress: Progress, exploration: Exploration, undecided: list[FaultSetResult]
 ) -> tuple[FaultSetResult, SearchObstacle]:
     """Return the obstacle that the user should address first, with one of the undecided sets as an example."""
-    search_state = progress.task.searched
+    search_state = progress.task.exploration_progress
     if entry_lost := _lost_entry(progress):
         return undecided[0], entry_lost
     for cell in undecided:
-        if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent}):
+        if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent_proxies}):
             return cell, ProxyLeftSearch(absent_proxies[0])
     cause = next(
         (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided)), UndecidedReason.RARE
@@ -397,9 +409,11 @@ def _exhausted_limit(findings: Findings) -> SearchObstacle:
 def _lost_entry(progress: Progress) -> EntryLost | None:
     """Return the last loss of a node, if the search ended because no node with the entry proxy was left."""
     lost_runs = [
-        run for run in progress.runs if run.status is not RunStatus.SUCCEEDED and run.reason != run_reasons.NO_ENTRY
+        run
+        for run in progress.runs
+        if run.status is not RunStatus.SUCCEEDED and run.reason != run_reasons.ENTRY_PROXY_LOST
     ]
-    if progress.task.searched.over != run_reasons.NO_ENTRY or not lost_runs:
+    if progress.task.exploration_progress.end_reason != run_reasons.ENTRY_PROXY_LOST or not lost_runs:
         return None
     last_run = max(lost_runs, key=lambda run: run.ended_ms)
     return EntryLost(last_run.node, last_run.reason or str(last_run.status))

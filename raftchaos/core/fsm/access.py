@@ -31,11 +31,11 @@ class JoinToken(Record, frozen=True):
     """The token's Ed25519 public key."""
     created_ms: Count
     expires_ms: Count
-    single: bool
+    is_single_use: bool
     """Whether only one data directory may use the token."""
-    spent_by: str
+    used_by: str
     """The name of the last peer that used the token, or empty if it is unused."""
-    spent_directory: str
+    used_by_directory: str
     """The ID of the data directory of the last peer that used the token."""
     created_by: str
 
@@ -52,12 +52,12 @@ class NodeIdentity(Record, frozen=True):
     """A node's certificate status. The key is recorded at admission, and the node reports the rest."""
 
     name: str
-    trusts: tuple[str, ...]
+    trusted_fingerprints: tuple[str, ...]
     """The sorted fingerprints of the CAs that the node trusts. A voter lists a CA only if it has the CA's private key.
     """
     issuer: str
     """The fingerprint of the CA that issued the node's certificate."""
-    key: str = ""
+    key_hash: str = ""
     """The SHA-256 hash of the node's public key, or empty if the cluster has signed no certificate for it."""
 
 
@@ -65,14 +65,14 @@ class Access(Record, frozen=True):
     """All access control state. The dicts are copied on write, as in `ClusterState`."""
 
     tokens: dict[str, ApiToken] = field(default_factory=dict)
-    joins: dict[str, JoinToken] = field(default_factory=dict)
+    join_tokens: dict[str, JoinToken] = field(default_factory=dict)
     """The join tokens by ID."""
     authorities: dict[str, TrustedAuthority] = field(default_factory=dict)
     """The trusted CAs by fingerprint, oldest first."""
     signer: str = ""
     """The fingerprint of the CA that signs new certificates."""
     identities: dict[str, NodeIdentity] = field(default_factory=dict)
-    revoked: dict[str, int] = field(default_factory=dict)
+    revoked_directories: dict[str, int] = field(default_factory=dict)
     """The data directory IDs of removed nodes, each with the log index of the removal.
 
     Certificates for these directories are rejected regardless of their validity period.

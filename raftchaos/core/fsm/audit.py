@@ -40,7 +40,7 @@ The sink is called on the thread that applies commands, so it must not block or 
 
 def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, result: CommandResult) -> AuditLine:
     """Return the audit record of an applied command."""
-    actor = AuditCaller(caller.name, caller.role, caller.address, caller.way)
+    actor = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
     outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
     return AuditLine(entry.index, entry.wall_ms, actor, command.kind, summarize_command(command), outcome)
 

@@ -29,7 +29,7 @@ class Caller(Record, frozen=True):
     """The caller's role; see `raftchaos.model.state.roles`."""
     address: _Text
     """The caller's network address, or empty for the local Unix socket."""
-    way: _Text
+    auth_method: _Text
     """The authentication method: `socket`, `token:ID`, `certificate:ID`, `certificate` or `insecure`.
 
     `ID` identifies an API token, `certificate` alone denotes a peer, and `insecure` means no authentication.
@@ -38,13 +38,13 @@ class Caller(Record, frozen=True):
     @property
     def token(self) -> str:
         """The ID of the API token that the caller used or under which its certificate is registered, or empty."""
-        method, _, token_id = self.way.partition(":")
+        method, _, token_id = self.auth_method.partition(":")
         return token_id if method in (TOKEN, CERTIFICATE) else ""
 
     @property
     def key(self) -> str:
         """A string that distinguishes this caller from the peer's other callers."""
-        return f"{self.way} {self.name}"
+        return f"{self.auth_method} {self.name}"
 
     def allows(self, required: Role) -> bool:
         """Return whether the caller has at least the required role."""

@@ -99,7 +99,7 @@ class UpdateProxies(Command, frozen=True):
     name: str
     incarnation: Count
     proxies: list[str]
-    called: list[str] = field(default_factory=list)
+    recently_used_proxies: list[str] = field(default_factory=list)
     """The proxies that clients have used recently."""
 
 
@@ -209,14 +209,14 @@ class SkipRun(LeaderCommand, frozen=True):
 
 
 class WindDownTask(LeaderCommand, frozen=True):
-    """Begin to end a task. `final` is the status that the task gets once all faults are reverted."""
+    """Begin to end a task. `final_status` is the status that the task gets once all faults are reverted."""
 
     id: str
-    final: str
+    final_status: str
     explanation: Explanation = Explanation()
 
 
-class JudgeStep(LeaderCommand, frozen=True):
+class RecordStepEvaluation(LeaderCommand, frozen=True):
     """Record how the service fared under a step. If the step is a bisection stage that broke the service, it ends."""
 
     id: str
@@ -225,13 +225,13 @@ class JudgeStep(LeaderCommand, frozen=True):
     survival: Survival
     node: str = ""
     """The node that the result is about, or empty for all nodes."""
-    doubt: SteadyStateReason | None = None
+    inconclusive_reason: SteadyStateReason | None = None
     """Why the result is unclear."""
-    under: tuple[CountsUnderFaults, ...] = ()
+    probe_counts: tuple[CountsUnderFaults, ...] = ()
     """The counts of each probe during the step."""
-    rest: bool = False
+    needs_recovery: bool = False
     """Whether the service has to recover before the next fault."""
-    broke_in: BreachLocation | None = None
+    breach_location: BreachLocation | None = None
     """The step and the time at which the service broke. It is set only if the breach ends the task."""
 
 
@@ -253,7 +253,7 @@ class WatchRecovery(LeaderCommand, frozen=True):
     """Begin to wait for the service to recover, after all runs of a task have ended."""
 
     id: str
-    judged: Evaluation = Evaluation()
+    evaluation: Evaluation = Evaluation()
     """The evaluation of the time during which faults were active."""
 
 
@@ -262,7 +262,7 @@ class CallHooks(LeaderCommand, frozen=True):
 
     id: str
     at: HookAt
-    judged: Evaluation = Evaluation()
+    evaluation: Evaluation = Evaluation()
     """The final evaluation, which is recorded first because a hook may take the service down."""
 
 
@@ -279,7 +279,7 @@ class FinishTask(LeaderCommand, frozen=True):
     """Give a task whose runs have all ended its final status, and a verdict from the leader's evaluation."""
 
     id: str
-    judged: Evaluation = Evaluation()
+    evaluation: Evaluation = Evaluation()
     """The leader's final evaluation of the service."""
 
 
@@ -390,7 +390,7 @@ class CreateJoinToken(Command, frozen=True):
     id: str
     key: bytes
     seconds: Finite
-    single: bool
+    is_single_use: bool
     """Whether only one peer may use the token."""
 
 
@@ -409,11 +409,11 @@ class SpendJoinToken(Command, frozen=True):
 
 
 class TrustAuthority(Command, frozen=True):
-    """Trust an additional CA, or replace all trusted CAs with it if `only` is set."""
+    """Trust an additional CA, or replace all trusted CAs with it if `replaces_all` is set."""
 
     fingerprint: str
     certificate: str
-    only: bool = False
+    replaces_all: bool = False
 
 
 class SignWith(Command, frozen=True):
@@ -436,7 +436,7 @@ class ReportIdentity(Command, frozen=True):
 
     name: str
     incarnation: Count
-    trusts: list[str]
+    trusted_fingerprints: list[str]
     issuer: str
 
 

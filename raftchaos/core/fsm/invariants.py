@@ -43,7 +43,7 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("node", {key: node.name for key, node in state.nodes.items()}),
         ("task", {key: task.id for key, task in state.tasks.items()}),
         ("run", {key: run.id for key, run in state.runs.items()}),
-        ("unreverted run", {key: run.id for key, run in state.unreverted.items()}),
+        ("unreverted run", {key: run.id for key, run in state.unreverted_runs.items()}),
         ("halt", {key: record.id for key, record in state.halts.items()}),
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
@@ -55,9 +55,11 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
     if state.access.signer and state.access.signer not in state.access.authorities:
         yield "the signing CA is not trusted"
     yield from (
-        f"the task {key} is both unfinished and finished" for key in sorted(state.tasks) if key in state.finished
+        f"the task {key} is both unfinished and finished" for key in sorted(state.tasks) if key in state.finished_tasks
     )
-    yield from (f"the halt {key} is both lifted and in effect" for key in sorted(state.halts) if key in state.lifted)
+    yield from (
+        f"the halt {key} is both lifted and in effect" for key in sorted(state.halts) if key in state.lifted_halts
+    )
 
 
 def _check_references(state: ClusterState) -> Iterator[str]:
@@ -72,8 +74,8 @@ def _check_references(state: ClusterState) -> Iterator[str]:
             yield f"the run {key} is on {run.node}, which is not a target"
         elif key.node != ANY_NODE and key.node != run.node:
             yield f"the run {key} is on {run.node}, not on the node in its id"
-    for key in sorted(state.unreverted):
-        run = state.unreverted[key]
+    for key in sorted(state.unreverted_runs):
+        run = state.unreverted_runs[key]
         if run.status is not RunStatus.REVERT_FAILED:
             yield f"the unreverted run {key} is {run.status}"
         if run.node not in state.nodes:
@@ -138,9 +140,9 @@ def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
     if not task.unfinished:
         yield f"the task {task.id} is {task.status} but is listed as unfinished"
     is_reverting = task.status is TaskStatus.REVERTING
-    has_final_status = task.final is not None
+    has_final_status = task.final_status is not None
     if task.status is not TaskStatus.RECOVERING and is_reverting != has_final_status:
-        yield f"the task {task.id} is {task.status} but its final status is {task.final}"
+        yield f"the task {task.id} is {task.status} but its final status is {task.final_status}"
     open_slots: set[tuple[int, str]] = set()
     live_step_nodes: set[tuple[int, str]] = set()
     for run in runs:
@@ -168,20 +170,20 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
     bounds = (
         ("nodes", len(state.nodes), limits.MAX_NODES),
         ("unfinished tasks", len(state.tasks), limits.MAX_UNFINISHED_TASKS),
-        ("finished tasks", len(state.finished), limits.MAX_FINISHED_TASKS),
-        ("forgotten tasks", len(state.forgotten), limits.MAX_RETIRED_TASK_IDS),
+        ("finished tasks", len(state.finished_tasks), limits.MAX_FINISHED_TASKS),
+        ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
-        ("lifted halts", len(state.lifted), limits.MAX_LIFTED_HALTS),
+        ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
         ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
-        ("join tokens", len(state.access.joins), 2 * limits.MAX_JOIN_TOKENS),
+        ("join tokens", len(state.access.join_tokens), 2 * limits.MAX_JOIN_TOKENS),
         ("trusted CAs", len(state.access.authorities), 2),
-        ("revoked data directories", len(state.access.revoked), limits.MAX_REVOKED_DIRECTORIES),
+        ("revoked data directories", len(state.access.revoked_directories), limits.MAX_REVOKED_DIRECTORIES),
     )
     yield from (
         f"there are {size} {label}, but the limit is {max_size}" for label, size, max_size in bounds if size > max_size
     )
     yield from (
         f"the finished task {key} takes {len(data)} bytes"
-        for key, data in state.finished.items()
+        for key, data in state.finished_tasks.items()
         if len(data) > limits.MAX_FINISHED_TASK_BYTES
     )

@@ -21,7 +21,7 @@ from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.hints import HINT_KEYS
 
-MAX_DEFECTS = 100
+MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
 MIN_CHECKPOINT_INTERVAL = 16
 """The number of entries between two checkpoints of a small state."""
@@ -45,13 +45,13 @@ class ReplicatedState:
         """The index of the newest command that belongs in the audit trail."""
         self.audit_sink: AuditSink | None = None
         """The receiver of audit records."""
-        self.incompatibility = ""
+        self.incompatibility_reason = ""
         """The reason why this peer cannot continue, or an empty string.
 
         It is set when the log contains a command from a newer release. Applying later entries would make this replica
         diverge, so nothing more is applied, and the peer exits with this message.
         """
-        self.defects: deque[str] = deque(maxlen=MAX_DEFECTS)
+        self.internal_errors: deque[str] = deque(maxlen=MAX_INTERNAL_ERRORS)
         """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
         self.checkpoint: tuple[int, str] = (0, "")
         """A recent log index and the hash of the state at that index, which peers compare to detect divergence.
@@ -65,8 +65,8 @@ class ReplicatedState:
 
     def apply(self, entry: CommittedEntry) -> CommandResult:
         """Apply a committed entry and return its result. A repeated request gets its cached result."""
-        if self.incompatibility:
-            return results.refuse(results.INTERNAL, self.incompatibility)
+        if self.incompatibility_reason:
+            return results.refuse(results.INTERNAL, self.incompatibility_reason)
         cached_result = self._requests.find(entry.request_id) if entry.request_id else None
         if entry.index <= self.applied_index:
             # The restored snapshot already includes this entry.
@@ -79,8 +79,10 @@ class ReplicatedState:
         try:
             command, caller = decode_with_caller(entry.command)
         except UnknownCommandError as error:
-            self.incompatibility = f"entry {entry.index} of the log is unknown to this release: {error}; {error.hint}"
-            return results.refuse(results.INTERNAL, self.incompatibility)
+            self.incompatibility_reason = (
+                f"entry {entry.index} of the log is unknown to this release: {error}; {error.hint}"
+            )
+            return results.refuse(results.INTERNAL, self.incompatibility_reason)
         except UsageError as error:
             self.applied_index = entry.index
             return results.refuse(results.USAGE, str(error))
@@ -95,8 +97,8 @@ class ReplicatedState:
         Raises:
             HostEnvironmentError: If the log contains a command from a newer release, which the snapshot would omit.
         """
-        if self.incompatibility:
-            raise HostEnvironmentError(self.incompatibility)
+        if self.incompatibility_reason:
+            raise HostEnvironmentError(self.incompatibility_reason)
         return self._pack_snapshot()
 
     def _pack_snapshot(self) -> bytes:
@@ -131,7 +133,7 @@ class ReplicatedState:
         if index < self.checkpoint[0] + MIN_CHECKPOINT_INTERVAL:
             return
         state = self.state
-        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished)
+        record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished_tasks)
         # The interval is a power of two, so that even peers with different states share some checkpoints.
         interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
         checkpoint_index = index - index % interval
@@ -149,7 +151,7 @@ class ReplicatedState:
             if isinstance(error, MemoryError | RecursionError):
                 raise  # These errors are local to this machine, so continuing would make it diverge.
             message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
-            self.defects.append(message)
+            self.internal_errors.append(message)
             applied = ApplyOutcome(
                 self.state,
                 results.refuse(results.INTERNAL, f"{command.kind} failed because of a bug in raftchaos"),
@@ -168,7 +170,7 @@ class ReplicatedState:
         result: dict[str, Any] = applied.result
         if not self._requests.contains(entry.request_id):
             self._requests.remember(entry.request_id, result)
-        self.defects.extend(self.events.add(applied.events))
+        self.internal_errors.extend(self.events.add(applied.events))
         return result
 
 

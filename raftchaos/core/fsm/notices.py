@@ -34,9 +34,9 @@ class Notice(Record, frozen=True):
     """The status of the run or task, or empty for a halt."""
     verdict: str
     reason: str
-    by: str
+    caller_name: str
     """The name of the caller that caused the event, or empty if a peer did."""
-    waiting: tuple[str, ...]
+    pending_receivers: tuple[str, ...]
     """The sorted names of the receivers that are not known to have received the notice."""
     plain_reason: str = ""
     """The reason for a verdict in plain language, without keywords. Empty for other kinds of notices."""

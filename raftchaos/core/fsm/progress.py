@@ -40,7 +40,7 @@ class SlotState(StrEnum):
     """No run has been planned yet."""
     OPEN = "open"
     """The last attempt has not ended."""
-    AGAIN = "again"
+    RETRY_PENDING = "again"
     """Another attempt will follow. The last one was cut short, or it was lost or failed and retries remain."""
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -59,7 +59,7 @@ _STATE_BY_REASON: Final = {
 }
 
 FAILING_STATES: Final = frozenset({SlotState.FAILED, SlotState.LOST})
-UNSETTLED_STATES: Final = frozenset({SlotState.EMPTY, SlotState.OPEN, SlotState.AGAIN})
+UNSETTLED_STATES: Final = frozenset({SlotState.EMPTY, SlotState.OPEN, SlotState.RETRY_PENDING})
 
 
 def nodes_per_step(task: Task) -> int:
@@ -108,7 +108,7 @@ class Progress:
     def __init__(self, task: Task, runs: Iterable[Run]) -> None:
         self.task = task
         self.runs = sorted(runs, key=lambda run: run.id)
-        self.iteration = max((task.iteration, *(run.id.iteration for run in self.runs)))
+        self.iteration = max((task.pods_iteration, *(run.id.iteration for run in self.runs)))
         self._slots: dict[tuple[int, int, str], list[Run]] = {}
         for run in sorted(self.runs, key=lambda run: run.id.attempt):
             self._slots.setdefault((run.id.iteration, run.id.step, slot_of(task, run.id)), []).append(run)
@@ -122,7 +122,7 @@ class Progress:
     @property
     def rollout_position(self) -> RolloutPosition | None:
         """The stage that the rollout has reached, or None if the task is not a rollout or has not begun."""
-        if not self.task.joins or not self.runs:
+        if not self.task.first_stages or not self.runs:
             return None
         return RolloutPosition(self.iteration, self.task.iterations, len(self.task.targets_in(self.iteration)))
 
@@ -162,11 +162,13 @@ class Progress:
             # All nodes begin a step together. A node starts late only if pods moved to it during the step, so it gets
             # just the remaining time.
             step_runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
-            cut_short = [run for run in step_runs if run.reason in run_reasons.CUT_SHORT]
+            cut_short = [run for run in step_runs if run.reason in run_reasons.RESUMABLE]
             if cut_short:
                 latest = max(cut_short, key=lambda run: run.ended_ms)
                 full_duration = max(seconds_left(latest), MIN_REMAINING_SECONDS)
-        repeats_fault_set = attempts and attempts[-1].survival is not None and step == task.searched.again
+        repeats_fault_set = (
+            attempts and attempts[-1].survival is not None and step == task.exploration_progress.repeated_step
+        )
         duration = full_duration if repeats_fault_set else next_duration(attempts, full_duration)
         return RunId(task.id, self.iteration, step, node, attempt), duration
 
@@ -195,7 +197,7 @@ class Progress:
         return (
             task.orchestration.targets_pods
             and task.orchestration.steps[0].retarget
-            and self.last_ended_ms > task.pods_ms
+            and self.last_ended_ms > task.pods_refreshed_after_ms
         )
 
     def pods_after_replacement(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
@@ -206,7 +208,7 @@ class Progress:
         """
         previous_pods = self.task.orchestration.steps[step].pods
         retained = [
-            pod for pod in previous_pods if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.AGAIN)
+            pod for pod in previous_pods if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.RETRY_PENDING)
         ]
         retained_nodes = [pod.node for pod in retained]
         candidates = sorted(
@@ -260,22 +262,26 @@ def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]
     if last.status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
     attempts_without_target = sum(1 for run in attempts if run.reason == run_reasons.NO_TARGET)
-    counted_attempts = sum(1 for run in attempts if run.reason not in run_reasons.CUT_SHORT) - attempts_without_target
+    counted_attempts = sum(1 for run in attempts if run.reason not in run_reasons.RESUMABLE) - attempts_without_target
     if last.status is RunStatus.FAILED:
         may_retry = step.backoff_seconds is not None and counted_attempts <= step.retries
-        return SlotState.AGAIN if may_retry and not any(fault.one_shot for fault in step.faults) else SlotState.FAILED
+        return (
+            SlotState.RETRY_PENDING
+            if may_retry and not any(fault.one_shot for fault in step.faults)
+            else SlotState.FAILED
+        )
     if last.reason in _STATE_BY_REASON:
         return _STATE_BY_REASON[last.reason]
-    if last.reason in run_reasons.CUT_SHORT:
+    if last.reason in run_reasons.RESUMABLE:
         return _state_after_cut_short(step, last)
     if last.status is RunStatus.SKIPPED and not _skip_counts_as_lost(task, last):
         return SlotState.SKIPPED
     if last.reason == run_reasons.NO_TARGET:
-        return SlotState.AGAIN if attempts_without_target < len(task.targets) else SlotState.LOST
+        return SlotState.RETRY_PENDING if attempts_without_target < len(task.targets) else SlotState.LOST
     if may_have_happened(step, last):
         return SlotState.LOST
     if _may_be_reassigned(task, last) and counted_attempts <= step.retries:
-        return SlotState.AGAIN
+        return SlotState.RETRY_PENDING
     return SlotState.LOST
 
 
@@ -289,9 +295,13 @@ def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[R
     if attempts and attempts[-1].status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
     lost_attempts = sum(1 for run in attempts if run.reason != run_reasons.PAUSED)
-    if task.searched.over or lost_attempts > step.retries or (attempts and attempts[-1].status is RunStatus.SUCCEEDED):
+    if (
+        task.exploration_progress.end_reason
+        or lost_attempts > step.retries
+        or (attempts and attempts[-1].status is RunStatus.SUCCEEDED)
+    ):
         return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
-    return SlotState.AGAIN if attempts else SlotState.EMPTY
+    return SlotState.RETRY_PENDING if attempts else SlotState.EMPTY
 
 
 def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
@@ -303,11 +313,15 @@ def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
     last = attempts[-1]
-    exploration_is_over = task.searched.over
-    if last.survival is not None and last.id.step == task.searched.again and not exploration_is_over:
-        return SlotState.AGAIN
+    exploration_is_over = task.exploration_progress.end_reason
+    if (
+        last.survival is not None
+        and last.id.step == task.exploration_progress.repeated_step
+        and not exploration_is_over
+    ):
+        return SlotState.RETRY_PENDING
     is_abandoned = state is SlotState.LOST or (
-        state is SlotState.AGAIN and (exploration_is_over or last.survival is not None)
+        state is SlotState.RETRY_PENDING and (exploration_is_over or last.survival is not None)
     )
     return SlotState.SKIPPED if is_abandoned else state
 
@@ -318,7 +332,7 @@ def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
     """
     if step.nodes and run.node not in step.nodes:
         return SlotState.SKIPPED
-    return SlotState.AGAIN if seconds_left(run) > MIN_REMAINING_SECONDS else SlotState.SUCCEEDED
+    return SlotState.RETRY_PENDING if seconds_left(run) > MIN_REMAINING_SECONDS else SlotState.SUCCEEDED
 
 
 def may_have_happened(step: ResolvedStep, run: Run) -> bool:
@@ -326,7 +340,7 @@ def may_have_happened(step: ResolvedStep, run: Run) -> bool:
 
     Such a run may have taken effect, so it is never repeated.
     """
-    node_was_lost = run.reason in (run_reasons.NODE_FAILED, run_reasons.RESTARTED)
+    node_was_lost = run.reason in (run_reasons.NODE_FAILED, run_reasons.PEER_RESTARTED)
     return step.one_shot and run.status is RunStatus.INTERRUPTED and node_was_lost
 
 
@@ -342,12 +356,12 @@ def next_duration(attempts: Sequence[Run], full_duration: float) -> float:
     if not attempts:
         return full_duration
     last = attempts[-1]
-    return seconds_left(last) if last.reason in run_reasons.CUT_SHORT else last.duration_seconds
+    return seconds_left(last) if last.reason in run_reasons.RESUMABLE else last.duration_seconds
 
 
 def _skip_counts_as_lost(task: Task, run: Run) -> bool:
     """Return whether a skipped run counts as lost."""
-    if run.reason in run_reasons.LOST:
+    if run.reason in run_reasons.COUNTED_AS_LOST:
         return True
     return task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED and run.reason == run_reasons.NODE_DRAINED
 

@@ -57,11 +57,11 @@ class _Header(Struct, frozen=True, array_like=True):
 
 class _StoredAccess(Record, frozen=True):
     tokens: tuple[ApiToken, ...]
-    joins: tuple[JoinToken, ...]
+    join_tokens: tuple[JoinToken, ...]
     authorities: tuple[TrustedAuthority, ...]
     signer: str
     identities: tuple[NodeIdentity, ...]
-    revoked: _Counts
+    revoked_directories: _Counts
 
 
 class _StoredSnapshot(Record, frozen=True, array_like=True):
@@ -69,7 +69,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
 
     magic: str
     version: int
-    applied: Count
+    applied_index: Count
     """The log index of the last applied entry."""
     term: Count
     leader: str
@@ -79,21 +79,21 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     runs: tuple[Run, ...]
     unreverted: tuple[Run, ...]
     finished: tuple[bytes, ...]
-    forgotten: bytes
+    retired_task_hashes: bytes
     """The concatenated ID hashes of the tasks that were evicted from the history."""
     halts: tuple[HaltRecord, ...]
-    lifted: tuple[str, ...]
+    lifted_halts: tuple[str, ...]
     """The IDs of recently lifted halts."""
-    completed: _Counts
+    outcome_counts: _Counts
     """The number of finished tasks by outcome and mode."""
-    older: _CachedResults
+    older_results: _CachedResults
     """The older generation of the cached request results."""
-    younger: _CachedResults
+    younger_results: _CachedResults
     """The younger generation of the cached request results."""
     access: _StoredAccess
     notices: tuple[Notice, ...]
     notices_dropped: Count
-    audited: Count
+    last_audited_index: Count
     """The log index of the newest audit record."""
     wall_ms: Count = 0
     schedules: tuple[Schedule, ...] = ()
@@ -109,32 +109,32 @@ def pack(snapshot: Snapshot) -> bytes:
         _StoredSnapshot(
             magic=MAGIC,
             version=VERSION,
-            applied=snapshot.applied_index,
+            applied_index=snapshot.applied_index,
             term=state.term,
             leader=state.leader,
             leader_ms=state.leader_ms,
             nodes=_values_by_key(state.nodes),
             tasks=_values_by_key(state.tasks),
             runs=_values_by_key(state.runs),
-            unreverted=_values_by_key(state.unreverted),
-            finished=tuple(state.finished.values()),
-            forgotten=b"".join(state.forgotten),
+            unreverted=_values_by_key(state.unreverted_runs),
+            finished=tuple(state.finished_tasks.values()),
+            retired_task_hashes=b"".join(state.retired_task_hashes),
             halts=_values_by_key(state.halts),
-            lifted=tuple(state.lifted),
-            completed=state.completed,
-            older=tuple(older),
-            younger=tuple(younger),
+            lifted_halts=tuple(state.lifted_halts),
+            outcome_counts=state.outcome_counts,
+            older_results=tuple(older),
+            younger_results=tuple(younger),
             access=_StoredAccess(
                 _values_by_key(access.tokens),
-                _values_by_key(access.joins),
+                _values_by_key(access.join_tokens),
                 tuple(access.authorities.values()),
                 access.signer,
                 _values_by_key(access.identities),
-                access.revoked,
+                access.revoked_directories,
             ),
             notices=tuple(state.notices.values()),
             notices_dropped=state.notices_dropped,
-            audited=snapshot.last_audited_index,
+            last_audited_index=snapshot.last_audited_index,
             wall_ms=snapshot.wall_ms,
             schedules=_values_by_key(state.schedules),
             freezes=_values_by_key(state.freezes),
@@ -172,42 +172,45 @@ def unpack(data: bytes) -> Snapshot:
 
 def _from_stored(stored: _StoredSnapshot) -> Snapshot:
     hash_bytes = task_summary.HASH_BYTES
-    if len(stored.forgotten) % hash_bytes:
+    if len(stored.retired_task_hashes) % hash_bytes:
         raise ValueError("the list of evicted task hashes is truncated")
-    hashes = (stored.forgotten[offset : offset + hash_bytes] for offset in range(0, len(stored.forgotten), hash_bytes))
+    hashes = (
+        stored.retired_task_hashes[offset : offset + hash_bytes]
+        for offset in range(0, len(stored.retired_task_hashes), hash_bytes)
+    )
     finished = {task_summary.decode_summary(data).id: data for data in stored.finished}
     if len(finished) != len(stored.finished):
         raise ValueError("a finished task occurs twice")
-    for _, result in stored.older + stored.younger:
+    for _, result in stored.older_results + stored.younger_results:
         unpack_record(result, dict)
     state = ClusterState(
         nodes=_index_by("name", stored.nodes),
         tasks=_index_by("id", stored.tasks),
         runs=_index_by("id", stored.runs),
-        unreverted=_index_by("id", stored.unreverted),
-        finished=finished,
-        forgotten=dict.fromkeys(hashes),
+        unreverted_runs=_index_by("id", stored.unreverted),
+        finished_tasks=finished,
+        retired_task_hashes=dict.fromkeys(hashes),
         halts=_index_by("id", stored.halts),
-        lifted=dict.fromkeys(stored.lifted),
+        lifted_halts=dict.fromkeys(stored.lifted_halts),
         term=stored.term,
         leader=stored.leader,
         leader_ms=stored.leader_ms,
-        completed=stored.completed,
+        outcome_counts=stored.outcome_counts,
         access=Access(
             tokens=_index_by("id", stored.access.tokens),
-            joins=_index_by("id", stored.access.joins),
+            join_tokens=_index_by("id", stored.access.join_tokens),
             authorities=_index_by("fingerprint", stored.access.authorities),
             signer=stored.access.signer,
             identities=_index_by("name", stored.access.identities),
-            revoked=stored.access.revoked,
+            revoked_directories=stored.access.revoked_directories,
         ),
         notices=_index_by("id", stored.notices),
         notices_dropped=stored.notices_dropped,
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
     )
-    requests = ResultCache(stored.older, stored.younger)
-    return Snapshot(stored.applied, state, requests, stored.audited, stored.wall_ms)
+    requests = ResultCache(stored.older_results, stored.younger_results)
+    return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)
 
 
 def _values_by_key(table: Mapping[Any, Any]) -> tuple[Any, ...]:

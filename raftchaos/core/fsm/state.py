@@ -35,18 +35,18 @@ class ClusterState(Struct, frozen=True):
     """The unfinished tasks."""
     runs: dict[RunId, Run] = field(default_factory=dict)
     """The runs of unfinished tasks."""
-    finished: dict[str, bytes] = field(default_factory=dict)
+    finished_tasks: dict[str, bytes] = field(default_factory=dict)
     """The finished tasks, oldest first, each encoded by `raftchaos.core.fsm.task_summary.summarize`."""
-    forgotten: dict[bytes, None] = field(default_factory=dict)
-    """The hashed IDs of the tasks that were evicted from `finished`, oldest first, so that their IDs are not reused."""
-    unreverted: dict[RunId, Run] = field(default_factory=dict)
+    retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`, oldest first, so that their IDs are not reused."""
+    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
     """The runs whose faults could not be reverted, including those of finished tasks.
 
     Such a run counts toward the limits on simultaneous faults until its node reports the revert, restarts or is
     removed.
     """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
-    lifted: dict[str, None] = field(default_factory=dict)
+    lifted_halts: dict[str, None] = field(default_factory=dict)
     """The IDs of the most recently lifted halts, oldest first."""
     term: int = 0
     """The term of the newest leader that has announced itself."""
@@ -56,7 +56,7 @@ class ClusterState(Struct, frozen=True):
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
     """The periods during which no task is accepted, by ID."""
-    completed: dict[str, int] = field(default_factory=dict)
+    outcome_counts: dict[str, int] = field(default_factory=dict)
     """The number of finished tasks by "<verdict or status>/<mode>", for metrics."""
     access: Access = field(default_factory=Access)
     """The tokens, trusted CAs and revocations."""

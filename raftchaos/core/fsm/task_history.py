@@ -184,7 +184,7 @@ class SpanGrid(Record, frozen=True, array_like=True):
 class RecordedTraffic(Record, frozen=True, array_like=True):
     """The traffic in one span."""
 
-    place: Count
+    span_index: Count
     """The index of the span."""
     requests: Count
     failed: Count
@@ -197,7 +197,7 @@ class RecordedTraffic(Record, frozen=True, array_like=True):
 class RecordedSamples(Record, frozen=True, array_like=True):
     """The totals of a probe's samples in one span."""
 
-    place: Count
+    span_index: Count
     """The index of the span."""
     counts: _Counts
     unknown: Count
@@ -229,7 +229,7 @@ class TaskRecord(Record, frozen=True):
     traffic: tuple[RecordedTraffic, ...]
     probes: tuple[RecordedProbe, ...]
     """The results of the probes, in the order of the steady state."""
-    asked: TaskWithRuns | None
+    task_with_runs: TaskWithRuns | None
     """The task itself, or None if the record is sent to a peer that already has it."""
     operations: tuple[RecordedOperation, ...] = ()
 
@@ -245,8 +245,8 @@ def build_record(
 ) -> TaskRecord:
     """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
     task = task_with_runs.task
-    search_state = replace(task.searched, findings=redact_findings(task.searched.findings))
-    task = replace(task, orchestration=redact_experiment(task.orchestration), searched=search_state)
+    search_state = replace(task.exploration_progress, findings=redact_findings(task.exploration_progress.findings))
+    task = replace(task, orchestration=redact_experiment(task.orchestration), exploration_progress=search_state)
     redacted = replace(task_with_runs, task=task)
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
@@ -332,12 +332,12 @@ def merge_traffic(
     had_waiting_requests = [False] * spans.count
     for node_record in records:
         for span in node_record.traffic:
-            if span.place >= spans.count:
+            if span.span_index >= spans.count:
                 continue
-            requests[span.place] = (requests[span.place] or 0) + span.requests
-            failed[span.place] = (failed[span.place] or 0) + span.failed
-            latencies[span.place].merge_packed(span.latencies)
-            had_waiting_requests[span.place] |= span.hung
+            requests[span.span_index] = (requests[span.span_index] or 0) + span.requests
+            failed[span.span_index] = (failed[span.span_index] or 0) + span.failed
+            latencies[span.span_index].merge_packed(span.latencies)
+            had_waiting_requests[span.span_index] |= span.hung
     stalled = [waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)]
     hung = _ignore_short_hangs(stalled, spans.step_ms)
 
@@ -422,9 +422,9 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
     unknown = 0
     spans_to_hold = 0  # Repeat a result in the following spans until the probe's next sample is due.
     sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
-    for span in (span for recorded in by_node.values() for span in recorded.spans if span.place < spans.count):
-        counts, span_unknown = sums[span.place]
-        sums[span.place] = _add_counts(counts, span.counts), span_unknown + span.unknown
+    for span in (span for recorded in by_node.values() for span in recorded.spans if span.span_index < spans.count):
+        counts, span_unknown = sums[span.span_index]
+        sums[span.span_index] = _add_counts(counts, span.counts), span_unknown + span.unknown
     for counts, span_unknown in sums:
         total += max((pair[0] for pair in counts), default=0)
         bad += max((pair[1] for pair in counts), default=0)

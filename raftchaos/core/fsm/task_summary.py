@@ -75,7 +75,7 @@ class FinishedNode(Record, frozen=True, omit_defaults=True):
     """The worst status of the node's runs; see `worst_status`."""
     reason: str = ""
     runs: Count = 0
-    touched: Count = 0
+    affected_count: Count = 0
     """The number of requests, connections, packets or processes that the faults affected on the node."""
     effects: Effect = field(default_factory=dict)
 
@@ -115,17 +115,17 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     outcomes: dict[str, Count]
     """The number of nodes with each outcome."""
     description: str = ""
-    disarmed: tuple[str, ...] = ()
+    disabled_safeguards: tuple[str, ...] = ()
     """The safeguards that the experiment disabled."""
     services: tuple[str, ...] = ()
     """The services that the task's faults affected."""
     runs: tuple[FinishedRun, ...] = ()
     recovering_ms: Count = 0
     """The time at which the last fault was reverted, or 0 if recovery was not observed."""
-    judged: Evaluation = Evaluation()
+    evaluation: Evaluation = Evaluation()
     """The leader's evaluation of the service."""
     approved_by: str = ""
-    shed: tuple[str, ...] = ()
+    omitted_details: tuple[str, ...] = ()
     """The names of the details that were dropped to save space."""
     exploration: Exploration | None = None
     """The settings of the exploration, if the task was one."""
@@ -191,14 +191,14 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         nodes=nodes,
         outcomes=Counter(node.outcome for node in nodes.values()),
         description=clip(orchestration.description, limits.MAX_REASON_LENGTH),
-        disarmed=tuple(orchestration.disarmed_safety_nets),
+        disabled_safeguards=tuple(orchestration.disarmed_safety_nets),
         services=task.services,
         runs=tuple(map(_summarize_run, progress.runs)),
-        recovering_ms=task.recovering_ms,
-        judged=evaluation,
+        recovering_ms=task.recovering_since_ms,
+        evaluation=evaluation,
         approved_by=task.approved_by,
         exploration=orchestration.explore,
-        findings=replace(task.searched.findings, memory=b"", turn=None),
+        findings=replace(task.exploration_progress.findings, memory=b"", turn=None),
     )
 
 
@@ -305,16 +305,16 @@ def _drop_runs(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_probes(task: FinishedTask) -> FinishedTask:
-    return replace(task, judged=replace(task.judged, probes=()))
+    return replace(task, evaluation=replace(task.evaluation, probes=()))
 
 
 def _drop_assertions(task: FinishedTask) -> FinishedTask:
-    return replace(task, judged=replace(task.judged, assertions=()))
+    return replace(task, evaluation=replace(task.evaluation, assertions=()))
 
 
 def _shorten_reasons(task: FinishedTask) -> FinishedTask:
     explanation = abridge_explanation(task.explanation, limits.MAX_REASON_LENGTH)
-    return replace(task, explanation=explanation, judged=abridge_evaluation(task.judged, _SHORT_REASON_BYTES))
+    return replace(task, explanation=explanation, evaluation=abridge_evaluation(task.evaluation, _SHORT_REASON_BYTES))
 
 
 def _drop_node_effects(task: FinishedTask) -> FinishedTask:
@@ -344,7 +344,7 @@ def _drop_paired_test_counts(task: FinishedTask) -> FinishedTask:
 def _limit_weak_spots(task: FinishedTask) -> FinishedTask:
     """Keep as many of the first weak spots as fit into a summary without steps and nodes."""
     assert task.exploration is not None
-    skeleton = replace(task, steps=(), nodes={}, shed=tuple(trim_step.name for trim_step in TRIM_STEPS))
+    skeleton = replace(task, steps=(), nodes={}, omitted_details=tuple(trim_step.name for trim_step in TRIM_STEPS))
     exploration, findings = retention.truncate_findings(task.exploration, task.findings, 0)
     for count in range(1, len(task.findings.weak_spots) + 1):
         next_exploration, next_findings = retention.truncate_findings(task.exploration, task.findings, count)
@@ -433,6 +433,6 @@ def _encode_within_limit(task: FinishedTask) -> bytes:
             break
         if trim_step.exploration_only and task.exploration is None:
             continue
-        task = trim_step.trim(replace(task, shed=(*task.shed, trim_step.name)))
+        task = trim_step.trim(replace(task, omitted_details=(*task.omitted_details, trim_step.name)))
         encoded = pack(task)
     return encoded

@@ -37,11 +37,11 @@ def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVI
     """Return an evaluation in which the encoding of each reason has at most `max_bytes`."""
     return replace(
         evaluation,
-        broken=_fit(evaluation.broken, max_bytes),
-        unknown=_fit(evaluation.unknown, max_bytes),
-        clients=_fit(evaluation.clients, max_bytes),
-        survived=_fit(evaluation.survived, max_bytes),
-        anyway=_fit(evaluation.anyway, max_bytes),
+        recovery_failure=_fit(evaluation.recovery_failure, max_bytes),
+        inconclusive_reason=_fit(evaluation.inconclusive_reason, max_bytes),
+        client_summary=_fit(evaluation.client_summary, max_bytes),
+        fault_summary=_fit(evaluation.fault_summary, max_bytes),
+        alternative_cause=_fit(evaluation.alternative_cause, max_bytes),
         assertions=tuple(replace(result, reason=_fit(result.reason, max_bytes)) for result in evaluation.assertions),
     )
 

@@ -58,13 +58,13 @@ class Ping(PeerMessage, frozen=True):
     incarnation: Count
     directory: str
     seq: Count
-    applied: Count
+    applied_index: Count
     """The Raft index that the node has applied."""
     newest_pong: Count
     """The sequence number of the newest pong that the node has received."""
     health_problems: Texts = ()
     """The reasons why the node is unhealthy, as text for users. This is empty if it is healthy."""
-    reverting: Texts = ()
+    reverting_runs: Texts = ()
     """The IDs of the runs whose faults the node is still trying to revert."""
 
 
@@ -74,7 +74,7 @@ class Pong(PeerMessage, frozen=True):
     seq: Count
     """The sequence number of the ping."""
     incarnation: Count
-    commit: Count
+    commit_index: Count
     """The leader's commit index, which the node must apply before the pong takes effect."""
     wall_ms: Count
     """The leader's wall clock."""
@@ -141,17 +141,17 @@ class LeaderLeases:
         """Record a ping from an authenticated peer. `node` is that peer's record in the latest applied state."""
         if node is None:
             return PingVerdict.UNKNOWN
-        if (node.incarnation, node.directory) != (ping.incarnation, ping.directory):
+        if (node.incarnation, node.data_directory_id) != (ping.incarnation, ping.directory):
             return PingVerdict.FOREIGN
         monitor = self._monitors[node.name] = self._monitor_for(now, node)
         self._note_progress(now, monitor, ping, node)
         monitor.has_pinged = True
         monitor.health_problems = _normalize_reasons(ping.health_problems)
-        monitor.reverting = frozenset(ping.reverting)
+        monitor.reverting = frozenset(ping.reverting_runs)
         if not monitor.stalled:
             monitor.answerable_at = now
         if node.status is NodeStatus.FAILED:
-            if ping.applied >= node.failed_index:
+            if ping.applied_index >= node.failed_index:
                 monitor.fenced = monitor.stalled = False
                 monitor.knows_of_failure = True
                 monitor.answerable_at = now
@@ -219,9 +219,12 @@ class LeaderLeases:
     def _monitor_for(self, now: float, node: Node) -> _NodeMonitor:
         """Return the monitor of the node's current incarnation, or a new one if there is none."""
         monitor = self._monitors.get(node.name)
-        if monitor is not None and (monitor.incarnation, monitor.directory) == (node.incarnation, node.directory):
+        if monitor is not None and (monitor.incarnation, monitor.directory) == (
+            node.incarnation,
+            node.data_directory_id,
+        ):
             return monitor
-        return _NodeMonitor(node.incarnation, node.directory, answerable_at=now, pong_acknowledged_at=now)
+        return _NodeMonitor(node.incarnation, node.data_directory_id, answerable_at=now, pong_acknowledged_at=now)
 
     def _status_since(self, now: float, run: Run) -> float:
         """Return when this leader first saw a run as live or, once the run is reverting, as reverting."""

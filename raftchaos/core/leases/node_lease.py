@@ -21,7 +21,7 @@ class LeaseChange:
 
     renewed: bool = False
     """Whether the lease was extended, or a new one began."""
-    lapsed: int | None = None
+    expired_epoch: int | None = None
     """The epoch of a lease that has expired. Everything started under it must end, and is never resumed."""
 
 
@@ -104,21 +104,21 @@ class NodeLease:
         """Report an expiry exactly once. Call this at the end of the lease, even if no message arrives."""
         if self._epoch_is_open and now >= self._end:
             self._epoch_is_open = False
-            return LeaseChange(lapsed=self._epoch)
+            return LeaseChange(expired_epoch=self._epoch)
         return UNCHANGED
 
     def _take_effect(self, now: float) -> LeaseChange:
         """Renew the lease with the newest pong whose commit index is applied. An expired lease is never extended."""
-        expired_epoch = self.check(now).lapsed
+        expired_epoch = self.check(now).expired_epoch
         ping_times = [pong.ping_sent_at for pong in self._pending_pongs if pong.commit_index <= self._applied_index]
         if not ping_times:
-            return LeaseChange(lapsed=expired_epoch)
+            return LeaseChange(expired_epoch=expired_epoch)
         self._pending_pongs = [pong for pong in self._pending_pongs if pong.commit_index > self._applied_index]
         end = max(ping_times) + limits.LEASE_SECONDS
         if end <= now or (self._epoch_is_open and end <= self._end):
-            return LeaseChange(lapsed=expired_epoch)
+            return LeaseChange(expired_epoch=expired_epoch)
         if not self._epoch_is_open:
             self._epoch_is_open = True
             self._epoch += 1
         self._end = end
-        return LeaseChange(renewed=True, lapsed=expired_epoch)
+        return LeaseChange(renewed=True, expired_epoch=expired_epoch)

@@ -121,13 +121,13 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
         max_nodes=targeting.max_nodes(orchestration.limits, active_nodes),
         submitted_ms=wall_ms,
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
-        joins=tuple(rollout_stages.values()),
+        first_stages=tuple(rollout_stages.values()),
     )
     refusals += _check_blast_radius(task, active_nodes)
     reserved_bytes = max_task_bytes(task, state.nodes)
     refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
-    return Admission(replace(task, reserved=reserved_bytes), tuple(refusals), only_lacks_capabilities)
+    return Admission(replace(task, reserved_bytes=reserved_bytes), tuple(refusals), only_lacks_capabilities)
 
 
 def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
@@ -192,9 +192,9 @@ def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
 def max_node_bytes(node: Node) -> int:
     """Return the most bytes that a node takes in a snapshot."""
     return (
-        len(pack(replace(node, troubles=(), called=node.proxies)))
+        len(pack(replace(node, incidents=(), recently_used_proxies=node.proxies)))
         + 2 * limits.MAX_REASON_LENGTH
-        + limits.MAX_NODE_TROUBLES * (limits.MAX_DEGRADED_REASON_BYTES + 24)
+        + limits.MAX_NODE_PROBLEMS * (limits.MAX_DEGRADED_REASON_BYTES + 24)
     )
 
 
@@ -207,8 +207,10 @@ def max_schedule_bytes(schedule: Schedule) -> int:
 def used_bytes(state: ClusterState) -> int:
     """Return how many bytes of `limits.MAX_ACTIVE_STATE_BYTES` are used or reserved."""
     nodes = sum(max_node_bytes(node) for node in state.nodes.values())
-    tasks = sum(task.reserved for task in state.tasks.values())
-    unreverted = sum(_RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted.values())
+    tasks = sum(task.reserved_bytes for task in state.tasks.values())
+    unreverted = sum(
+        _RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted_runs.values()
+    )
     schedules = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
     freezes = sum(len(pack(freeze)) for freeze in state.freezes.values())
     return nodes + tasks + unreverted + schedules + freezes
@@ -306,9 +308,9 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
     """Refuse an assertion about a proxy that no node has, because it could never be evaluated."""
     known_proxies = sorted({proxy for node in nodes.values() for proxy in node.proxies})
     asserted_proxies = {
-        assertion.of
+        assertion.subject
         for assertion in orchestration.assertions
-        if assertion.claim in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+        if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
     }
     missing = sorted(asserted_proxies.difference(known_proxies))
     if not missing:

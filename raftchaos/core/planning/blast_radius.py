@@ -21,7 +21,7 @@ from raftchaos.model.state.tasks import Task
 
 def runs_in_blast_radius(state: ClusterState) -> list[Run]:
     """Return the runs whose faults may be active: live runs, and those that could not be reverted."""
-    return [run for run in state.runs.values() if run.live] + list(state.unreverted.values())
+    return [run for run in state.runs.values() if run.live] + list(state.unreverted_runs.values())
 
 
 def nodes_of(runs: Sequence[Run]) -> set[str]:

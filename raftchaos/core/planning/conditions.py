@@ -26,10 +26,10 @@ def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> b
     when = orchestration.steps[step].when
     if when is None:
         return True
-    earlier_result = progress.condition_held(when.of)
+    earlier_result = progress.condition_held(when.step_index)
     if earlier_result is not None:
-        return earlier_result is when.holds
-    if when.of != step or not evaluator.has_samples_until(progress.last_ended_ms):
+        return earlier_result is when.expected_value
+    if when.step_index != step or not evaluator.has_samples_until(progress.last_ended_ms):
         return None
     earlier_steps = [_step_result(progress, index) for index in range(step)]
     probes = {probe.name: StoredProbeSummary(probe.name) for probe in orchestration.steady_state}

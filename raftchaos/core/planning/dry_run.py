@@ -41,7 +41,15 @@ DRY_RUN_TASK_ID = "preview"
 
 def pack_dry_run_state(state: ClusterState) -> bytes:
     """Return a snapshot of the parts of the state that `dry_run_from_plain` needs."""
-    state = replace(state, finished={}, forgotten={}, lifted={}, completed={}, notices={}, access=Access())
+    state = replace(
+        state,
+        finished_tasks={},
+        retired_task_hashes={},
+        lifted_halts={},
+        outcome_counts={},
+        notices={},
+        access=Access(),
+    )
     return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))
 
 
@@ -71,7 +79,7 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
         disarmed=tuple(orchestration.disarmed_safety_nets),
         targets=() if task is None else task.targets,
         takers=0 if task is None else max_concurrent_nodes(task),
-        stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.joins, default=0) + 1))),
+        stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.first_stages, default=0) + 1))),
         limits=BlastRadiusView(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
         steps=tuple(_describe_steps(state, orchestration, admitted.accepted, now_ms)),
         load=tuple(_describe_loads(state, orchestration, task)),
@@ -82,8 +90,8 @@ def _describe_loads(
     state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None
 ) -> Iterator[PlannedLoad]:
     for load in orchestration.load:
-        nodes = () if task is None else tuple(assigned_nodes(load.sent_by, task, state.nodes))
-        request = redact_load(load.sends)
+        nodes = () if task is None else tuple(assigned_nodes(load.source_nodes, task, state.nodes))
+        request = redact_load(load.parameters)
         target = (
             f"{request.method} {request.url}"
             if (request.url or "").startswith("http")
@@ -122,7 +130,7 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
     """Return the runs that the planner would plan in the first iteration if all succeeded without delays."""
     steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
     single_iteration = replace(task.orchestration, steps=steps, iterations=1)
-    task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, joins=())
+    task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, first_stages=())
     ended_runs: list[Run] = []
     simulated: list[tuple[RunId, float]] = []
     for _ in range(sum(len(slots(task, index)) for index in range(len(steps))) + 1):

@@ -65,7 +65,7 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
     fraction = (
         (completed_iterations + min(completed_weight / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
     )
-    findings = task.searched.findings
+    findings = task.exploration_progress.findings
     # Most explorations end long before their deadline.
     if findings.remaining_seconds is not None and findings.seconds:
         fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))

@@ -33,7 +33,7 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Comma
     task = progress.task
     term = round_.state.term
     # A start hook may have silenced alerts, so the end hooks must run even if no fault was injected.
-    has_begun = task.started_ms or task.hooks_at is not None
+    has_begun = task.started_ms or task.hook_phase is not None
     finish_command = next((command for command in planned if isinstance(command, FinishTask)), None)
     no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
     if no_step_ran and any(isinstance(command, PlanRuns) for command in planned):
@@ -45,14 +45,16 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Comma
     hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if hook_phase in hook.at]
     if not hook_indexes:
         return planned
-    if task.hooks_at is not hook_phase:
-        return [CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.judged)]
-    failure_by_called_hook = {call.hook: call.failure for call in task.called if call.at is hook_phase}
+    if task.hook_phase is not hook_phase:
+        return [
+            CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.evaluation)
+        ]
+    failure_by_called_hook = {call.hook: call.failure for call in task.hook_calls if call.at is hook_phase}
     for hook, failure in failure_by_called_hook.items():
         if hook_phase is HookAt.START and failure is not None:
-            reason = StartHookFailed(task.orchestration.hooks[hook].asks.name, failure)
+            reason = StartHookFailed(task.orchestration.hooks[hook].action.name, failure)
             return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
-    timed_out = round_.now_ms - task.hooks_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
+    timed_out = round_.now_ms - task.hooks_due_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
     return (
         planned if len(failure_by_called_hook) == len(hook_indexes) or (hook_phase is HookAt.END and timed_out) else []
     )

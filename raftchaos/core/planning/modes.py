@@ -73,7 +73,7 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
     if commands is not None:
         return commands
-    stage_is_inconclusive = task.orchestration.rollout is not None and bool(task.judged.unknown)
+    stage_is_inconclusive = task.orchestration.rollout is not None and bool(task.evaluation.inconclusive_reason)
     if progress.iteration == task.iterations or stage_is_inconclusive or first_failure(progress):
         return plan_finish(round_, progress)
     if not _rollout_may_advance(round_, progress):
@@ -85,16 +85,16 @@ def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command
     """Give each target a run whenever it can take one, until the exploration is over."""
     task = progress.task
     nodes = round_.state.nodes
-    if task.searched.over:
+    if task.exploration_progress.end_reason:
         return plan_finish(round_, progress)
-    if task.searched.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
+    if task.exploration_progress.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
         return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
     if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
-        return [EndSearch(round_.state.term, task.id, run_reasons.NO_ENTRY)]
+        return [EndSearch(round_.state.term, task.id, run_reasons.ENTRY_PROXY_LOST)]
     due = [
         (0, name, name)
         for name, state in progress.states(0).items()
-        if state in (SlotState.EMPTY, SlotState.AGAIN) and name in nodes and nodes[name].schedulable
+        if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and name in nodes and nodes[name].schedulable
     ]
     return _plan_attempts(round_, progress, due) if due else []
 
@@ -104,12 +104,14 @@ def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> l
     task = progress.task
     exploration = progress.task.orchestration.explore
     assert exploration is not None
-    if task.searched.over or next(sequential.remaining_steps(progress), None) is None:
+    if task.exploration_progress.end_reason or next(sequential.remaining_steps(progress), None) is None:
         return plan_finish(round_, progress)
     if task.may_have_injected and round_.now_ms >= task.deadline_ms:
         return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
     failed_requests = (
-        max(round_.evaluator.failed_requests(task), task.searched.findings.failed) if task.may_have_injected else 0
+        max(round_.evaluator.failed_requests(task), task.exploration_progress.findings.failed)
+        if task.may_have_injected
+        else 0
     )
     if failed_requests >= exploration.failures_at_most:
         return [EndSearch(round_.state.term, task.id, run_reasons.FAILURE_BUDGET_SPENT)]
@@ -125,7 +127,7 @@ def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
     evaluator = round_.evaluator
     if rollout is None:
         return True
-    since_ms = max(progress.last_ended_ms, progress.task.resting_ms)
+    since_ms = max(progress.last_ended_ms, progress.task.awaiting_health_since_ms)
     hold_is_over = round_.now_ms - since_ms >= rollout.hold_seconds * 1000
     return (
         hold_is_over
@@ -209,7 +211,7 @@ def _plan_steps(
         due_slots = [
             slot
             for slot, state in states.items()
-            if state in (SlotState.EMPTY, SlotState.AGAIN) and round_.now_ms >= progress.due_ms(index, slot)
+            if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and round_.now_ms >= progress.due_ms(index, slot)
         ]
         if due_slots:
             has_started = any(state is not SlotState.EMPTY for state in states.values())
@@ -255,7 +257,7 @@ def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
         is_earlier = other.delay_before_seconds < steps[step].delay_before_seconds
         if other_slots and not attempts_by_slot and is_unconditional and is_earlier:
             return MAX_INT64
-        retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.AGAIN)
+        retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.RETRY_PENDING)
         if any(progress.attempts(index, slot)[-1].reason == run_reasons.PAUSED for slot in retrying_slots):
             return MAX_INT64
         anchor_runs = [
@@ -310,14 +312,16 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     if task.status is TaskStatus.RECOVERING:
         recovery_is_decided = round_.evaluator.assess_health(task).is_decided
         return [FinishTask(term, task.id, round_.evaluator.evaluate(task))] if recovery_is_decided else []
-    needs_evaluation = task.may_have_injected and not task.recovering_ms and task.final in (None, TaskStatus.ABORTED)
+    needs_evaluation = (
+        task.may_have_injected and not task.recovering_since_ms and task.final_status in (None, TaskStatus.ABORTED)
+    )
     if needs_evaluation and not round_.evaluator.has_samples_until(progress.last_ended_ms):
         return []  # The verdict needs all samples up to the end of the last fault.
     may_watch_recovery = needs_evaluation and not round_.state.halted
     orchestration = task.orchestration
     has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
     has_late_assertions = any(
-        assertion.claim in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
+        assertion.kind in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
     )
     if may_watch_recovery and (has_recovery_probes or has_late_assertions):
         return [WatchRecovery(term, task.id, round_.evaluator.evaluate(task))]
@@ -342,9 +346,9 @@ def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> b
     if task.orchestration.steps_in_parallel and (any(run.live for run in iteration_runs) or any(lingering_one_shots)):
         return False
     health = round_.evaluator.assess_health(task)
-    was_retargeted = any(run.id.step == step and run.reason == run_reasons.REPLACED for run in iteration_runs)
+    was_retargeted = any(run.id.step == step and run.reason == run_reasons.TARGET_REPLACED for run in iteration_runs)
     return (health.awaits_recovery and not was_retargeted) or bool(
-        health.wait_reason and (task.resting_ms or not task.may_have_injected)
+        health.wait_reason and (task.awaiting_health_since_ms or not task.may_have_injected)
     )
 
 
@@ -404,7 +408,11 @@ def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -
     """Return whether a step whose condition is false still has time to wait for it to become true."""
     task = progress.task
     step_spec = progress.task.orchestration.steps[step]
-    if step_spec.when is None or not step_spec.when.holds or progress.condition_held(step_spec.when.of) is not None:
+    if (
+        step_spec.when is None
+        or not step_spec.when.expected_value
+        or progress.condition_held(step_spec.when.step_index) is not None
+    ):
         return False
     since_ms = progress.last_ended_ms or task.approved_ms or task.submitted_ms
     return round_.now_ms - since_ms < (step_spec.delay_before_seconds + step_spec.when.wait_seconds) * 1000
@@ -436,7 +444,7 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
     ]
     candidates = [name for name in capable if nodes[name].schedulable] or capable or list(task.targets)
     attempts = progress.attempts(step, slot)
-    if attempts and attempts[-1].reason == run_reasons.REPLACED and attempts[-1].node in candidates:
+    if attempts and attempts[-1].reason == run_reasons.TARGET_REPLACED and attempts[-1].node in candidates:
         return attempts[-1].node
     last_failed_node = attempts[-1].node if attempts and attempts[-1].reason != run_reasons.PAUSED else ""
     no_target_now = {run.node for run in attempts if run.reason == run_reasons.NO_TARGET}
@@ -458,4 +466,4 @@ def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
 
     Nodes cannot request runs while there is no leader, so the timeout restarts with each new leader.
     """
-    return now_ms - max(run.planned_ms, run.asked_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000
+    return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000

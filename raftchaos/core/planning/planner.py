@@ -16,7 +16,7 @@ from raftchaos.core.evaluation.verdict import not_reverted
 from raftchaos.core.evaluation.windows import unevaluated_windows
 from raftchaos.core.explore.sequential import findings_of
 from raftchaos.core.fsm import run_reasons
-from raftchaos.core.fsm.commands import Command, FinishTask, JudgeStep, RecordFindings, SkipRun, WindDownTask
+from raftchaos.core.fsm.commands import Command, FinishTask, RecordFindings, RecordStepEvaluation, SkipRun, WindDownTask
 from raftchaos.core.fsm.progress import Progress, SlotState
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning import modes
@@ -57,13 +57,15 @@ def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
     if not (task.orchestration.is_sequential_exploration and task.started_ms):
         return []
     findings = findings_of(progress)
-    return [] if findings == task.searched.findings else [RecordFindings(round_.state.term, task.id, findings)]
+    return (
+        [] if findings == task.exploration_progress.findings else [RecordFindings(round_.state.term, task.id, findings)]
+    )
 
 
 def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     task = progress.task
-    if task.hooks_at is HookAt.END:
-        return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.judged)])
+    if task.hook_phase is HookAt.END:
+        return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
         return gate_on_hooks(round_, progress, plan_finish(round_, progress))
     is_exploring = (
@@ -110,9 +112,9 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
             survival = Survival.UNCLEAR
         needs_recovery = outcome.outage_continues or outcome.survival is Survival.BROKE
         inconclusive_reason = outcome.reason if survival is Survival.UNCLEAR else None
-        broke_in = outcome.broke_in if ends_task and not inconclusive_reason else None
+        broke_in = outcome.breach_location if ends_task and not inconclusive_reason else None
         commands.append(
-            JudgeStep(
+            RecordStepEvaluation(
                 term,
                 task.id,
                 window.iteration,
@@ -169,7 +171,7 @@ def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
         if not reason and modes.is_offer_expired(round_.state, round_.now_ms, run):
             step = progress.task.orchestration.steps[run.id.step]
             may_retarget = step.retarget and step.pods and run.id.attempt <= limits.MAX_RETARGETS
-            reason = run_reasons.REPLACED if may_retarget else run_reasons.NOT_REQUESTED
+            reason = run_reasons.TARGET_REPLACED if may_retarget else run_reasons.NOT_REQUESTED
         if reason:
             commands.append(SkipRun(round_.state.term, str(run.id), reason))
     return commands

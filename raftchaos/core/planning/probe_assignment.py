@@ -30,7 +30,7 @@ class ProbeAssignmentCache:
             cached_targets, assignments = self._by_task[task.id]
             if cached_targets is task.targets:
                 return assignments
-        assignments = [assigned_nodes(probe.asked_by, task, nodes) for probe in task.orchestration.steady_state]
+        assignments = [assigned_nodes(probe.source_nodes, task, nodes) for probe in task.orchestration.steady_state]
         self._by_task[task.id] = (task.targets, assignments)
         return assignments
 
@@ -56,5 +56,5 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
     if isinstance(placement, SourcePolicy):
         if placement is SourcePolicy.TARGETS:
             return [name for name in eligible if name in task.targets]
-        return sorted(eligible, key=lambda name: (name in task.targets, name == task.led_by))[:1]
+        return sorted(eligible, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
     return [name for name in eligible if matches(nodes[name], placement)]

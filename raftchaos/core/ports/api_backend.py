@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from raftchaos.address import HTTPS
+from raftchaos.address import HTTPS_PREFIX
 from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
@@ -100,13 +100,13 @@ class ProxyRecord:
     stats: ProxyStatistics | None
     certificate: str = ""
     """The path of the certificate with which the proxy terminates TLS, `auto`, or empty if it does not."""
-    own_certificate: str = ""
+    generated_certificate: str = ""
     """The certificate that the peer generated for `auto`, in PEM format."""
-    called: str = ""
+    toxiproxy_name: str = ""
     """The proxy's name in the toxiproxy API, or empty if the proxy was neither created nor changed through that API."""
-    cluster: str = ""
+    cluster_ports: str = ""
     """For a clustered upstream, the port range (`HOST:FIRST-LAST`) for the proxies of its servers. Otherwise empty."""
-    part_of: str = ""
+    bootstrap_proxy: str = ""
     """For the proxy of one server of a clustered upstream, the name of the proxy whose `cluster` range it belongs to.
 
     Such a proxy's `upstream` is empty until a server is assigned to it.
@@ -117,7 +117,7 @@ class ProxyRecord:
     @property
     def sees_decrypted_traffic(self) -> bool:
         """Whether the proxy sees the plaintext of traffic that TLS protects on either side."""
-        return bool(self.certificate) or self.upstream.startswith(HTTPS)
+        return bool(self.certificate) or self.upstream.startswith(HTTPS_PREFIX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -501,7 +501,7 @@ class PeerServices(Protocol):
 
         Args:
             files: The fields of `raftchaos.core.ports.proxy_spec.TlsFiles`, which are checked on this machine.
-            cluster: See `ProxyRecord.cluster`.
+            cluster: See `ProxyRecord.cluster_ports`.
 
         Raises:
             Conflict: If a proxy with this name has other settings.

@@ -290,7 +290,7 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def active_keys(self) -> dict[str, tuple[str, str]]:
+    async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault by key, as the data plane itself reports them.
 
         Raises:
@@ -377,7 +377,7 @@ class RunExecutor(Protocol):
         ...
 
     @property
-    def clean(self) -> bool:
+    def has_reverted_leftovers(self) -> bool:
         """Whether the faults from before the peer's last restart are reverted, so that the peer may register and
         inject.
         """

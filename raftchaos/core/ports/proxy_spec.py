@@ -64,7 +64,7 @@ class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
     """The port range for the servers' proxies, as `HOST:FIRST-LAST`."""
     file: str
     """The path of the file to which the data plane writes `AnnouncedServers`."""
-    closed: tuple[int, ...] = ()
+    forbidden_ports: tuple[int, ...] = ()
     """The peer's own ports, to which these proxies never forward."""
 
     def __post_init__(self) -> None:
@@ -96,7 +96,7 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     ca: str = ""
     client_certificate: str = ""
     tls: str = ""
-    through: bool = False
+    is_transparent: bool = False
     """Whether the proxy is transparent.
 
     A transparent proxy intercepts connections and forwards each to its original destination, in the network namespace
@@ -104,12 +104,12 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """
     cluster: ClusterSpec | None = None
     """The proxied cluster that this proxy belongs to."""
-    number: int = 0
+    server_number: int = 0
     """The proxy's position in the cluster's port range, starting at 1, which selects the server to forward to.
 
     A proxy with the number 0 forwards to `upstream`.
     """
-    calls_of: str = ""
+    pod_port_group: str = ""
     """For a transparent proxy that intercepts all of a pod's connections to one port, a name for that pod and port.
 
     Proxies with the same value form a group. A connection goes to the proxy in the group whose service the client asks
@@ -142,11 +142,11 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     seed: int
     lease_end: BootTime
     """The expiry time of the lease when this specification was made."""
-    began: BootTime = 0.0
+    first_injected_at: BootTime = 0.0
     """The time of the first injection, or 0 for now. It keeps on/off cycles in phase if the data plane restarts."""
     lease: LeaseName = NODE_LEASE
     """The lease that covers the fault."""
-    spares: tuple[KubeletProbe, ...] = ()
+    exempt_probes: tuple[KubeletProbe, ...] = ()
     """The kubelet probes that are exempt from the fault."""
 
     def is_same_fault(self, other: FaultSpec) -> bool:

@@ -87,7 +87,7 @@ class ToxiproxyBackend(Protocol):
 class UnmanagedFaultBackend(Protocol):
     """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
-    def active_keys(self) -> Set[str]:
+    def types_and_proxies(self) -> Set[str]:
         """Return the keys of the active faults. Faults also end on a halt, or if the main process stalls."""
         ...
 

@@ -165,7 +165,7 @@ class _Span:
     @property
     def has_requests(self) -> bool:
         """Whether any request ended in the span, or was overdue at its end."""
-        return self.requests > 0 or self.waiting.oldest >= limits.LATE_REQUEST_SECONDS
+        return self.requests > 0 or self.waiting.oldest_age_seconds >= limits.LATE_REQUEST_SECONDS
 
 
 class HealthTracker:
@@ -234,7 +234,7 @@ class HealthTracker:
         total = _Span()
         for span in spans:
             total.add(span)
-        oldest = self._closed[-1].waiting.oldest if self._closed else 0.0
+        oldest = self._closed[-1].waiting.oldest_age_seconds if self._closed else 0.0
         if oldest * 1000 <= _WAITING_LATENCY_FACTOR * usual_ms:
             oldest = 0.0  # The service is slow, but it still answers.
         if not total.requests and oldest < limits.LATE_REQUEST_SECONDS:

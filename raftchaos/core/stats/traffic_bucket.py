@@ -83,7 +83,7 @@ class PendingRequests(NamedTuple):
     """
 
     requests: _Count = 0
-    oldest: Annotated[float, Meta(ge=0, lt=_MAX_TIMESTAMP)] = 0.0
+    oldest_age_seconds: Annotated[float, Meta(ge=0, lt=_MAX_TIMESTAMP)] = 0.0
     """The age of the oldest pending request in seconds, or 0 if there is none."""
 
     @classmethod
@@ -93,7 +93,7 @@ class PendingRequests(NamedTuple):
 
     def plus(self, other: PendingRequests) -> PendingRequests:
         """Return the combination of both sets of pending requests."""
-        return PendingRequests(self.requests + other.requests, max(self.oldest, other.oldest))
+        return PendingRequests(self.requests + other.requests, max(self.oldest_age_seconds, other.oldest_age_seconds))
 
 
 class RequestTotals(NamedTuple):
@@ -118,7 +118,7 @@ class RequestTotals(NamedTuple):
     @property
     def is_hung(self) -> bool:
         """Whether no request ended although one had been waiting for at least a second."""
-        return not self.requests and self.waiting.oldest >= HUNG_AFTER_SECONDS
+        return not self.requests and self.waiting.oldest_age_seconds >= HUNG_AFTER_SECONDS
 
 
 class RequestGroup(NamedTuple):

@@ -24,23 +24,23 @@ def status_class(status: int) -> str:
 
 
 class TrafficTotals(Struct):
-    """Cumulative traffic counters. Only `oldest` can decrease. Latencies are in milliseconds."""
+    """Cumulative traffic counters. Only `oldest_pending_seconds` can decrease. Latencies are in milliseconds."""
 
     requests: dict[str, int] = field(default_factory=lambda: dict.fromkeys(STATUSES, 0))
     """The number of HTTP requests, by status class."""
     protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
     """The number of requests for HTTP, and of connections for every other protocol."""
-    affected: dict[str, int] = field(default_factory=dict)
+    affected_by_endpoint: dict[str, int] = field(default_factory=dict)
     """The number of HTTP requests that a fault affected, by endpoint.
 
     Endpoints beyond `limits.MAX_ENDPOINT_SERIES` are counted together as "other".
     """
     rate_limited: int = 0
-    oldest: float = 0.0
+    oldest_pending_seconds: float = 0.0
     """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""
-    observed: LogHistogram = field(default_factory=LogHistogram)
+    request_latencies: LogHistogram = field(default_factory=LogHistogram)
     """The latencies of requests."""
-    injected: LogHistogram = field(default_factory=LogHistogram)
+    injected_delays: LogHistogram = field(default_factory=LogHistogram)
     """The delays that faults added."""
     operations: Operations = field(default_factory=list)
     """Statistics of commands and queries, by proxy and name."""

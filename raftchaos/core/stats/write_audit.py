@@ -25,9 +25,9 @@ _MAX_REPORTED_RANGES: Final = 2
 class WriteAuditRequest(Record, frozen=True):
     """The instruction for a node to audit the writes of a load."""
 
-    sends: LoadParameters
+    load_parameters: LoadParameters
     """The requests that the load sends."""
-    senders: Count
+    sender_count: Count
     """The number of nodes that share the load."""
     is_due: bool
     """Whether the faults have ended, so that the comparison can begin."""
@@ -51,7 +51,7 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
 
     lost: WriteSummary
     """The writes that were confirmed but are missing."""
-    doubled: WriteSummary
+    duplicated: WriteSummary
     """The writes that are stored more than once."""
     out_of_order: WriteSummary
     """The writes that are stored after a later write, one that was sent only after they had been confirmed."""
@@ -66,11 +66,11 @@ class WriteAuditStatus(Record, frozen=True, array_like=True):
     """The name of the write log, and the prefix of its records' names. A restarted process uses a new name."""
     age_ms: Count
     """The time since the write log was opened."""
-    senders: Count
+    sender_count: Count
     """The largest number of nodes that have shared the load."""
     confirmed: Count = 0
     failed: Count = 0
-    closed: bool = False
+    is_final: bool = False
     """Whether this is the final report."""
     findings: WriteAuditFindings | None = None
     failure: ProbeFailure | None = None
@@ -139,7 +139,7 @@ class WriteLog:
         confirmed = (number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf)
         return WriteAuditFindings(
             lost=self._summarize([number for number in confirmed if number not in copies]),
-            doubled=self._summarize(sorted(number for number, count in copies.items() if count > 1)),
+            duplicated=self._summarize(sorted(number for number, count in copies.items() if count > 1)),
             out_of_order=self._summarize(sorted(out_of_order)),
             unconfirmed=self._summarize(
                 sorted(number for number in copies if self._confirmed_at[number - 1] == math.inf)

@@ -49,7 +49,7 @@ class OfflineRevertResult:
 
     reverted: tuple[str, ...]
     """The runs that were reverted."""
-    left: dict[str, str]
+    problem_by_run: dict[str, str]
     """The reason for each run that could not be reverted, or could not be marked done."""
 
 
@@ -89,7 +89,7 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
 def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
     """Return the worker's last report, once it has exited or has missed the deadline for its next one.
 
-    A report has `within` (seconds until the next report), `found` (all open runs) and `left` (the problem of each
+    A report has `within` (seconds until the next report), `found` (all open runs) and `problem_by_run` (the problem of each
     unfinished run). `ended` is added with the worker's exit code once it has exited.
     """
     assert worker.stdout is not None

@@ -40,7 +40,7 @@ class UndoRecord:
     done: bool = False
     effects: Effects = ()
     """The counters of each fault, once the record is done."""
-    by: str = ""
+    reverted_by: str = ""
     """The process that reverted the run: `main`, `reaper` or `command`."""
     holder: str = ""
     """The PID and start time of the process whose exit ends the faults, or "" if the node's lease governs them."""
@@ -91,7 +91,7 @@ class JournalContents:
             elif entry["t"] == "done":
                 effects = tuple(dict(effect) for effect in entry["effects"])
                 if run in self.records:  # Otherwise compaction has dropped the run.
-                    self._apply_done(replace(self.records[run], done=True, effects=effects, by=entry["by"]))
+                    self._apply_done(replace(self.records[run], done=True, effects=effects, reverted_by=entry["by"]))
             else:
                 raise ValueError(f"the record that ends at byte {end} has the unknown kind {entry['t']!r}")
         except (KeyError, TypeError, AttributeError) as error:
@@ -101,8 +101,8 @@ class JournalContents:
         self.records[record.run] = record
         self.unfinished.pop(record.run, None)
         self.reverted[record.run] = record.effects
-        if record.kind == "oneShot" and (record.effects or record.by != "main"):
-            self.one_shot_confirmed[record.run] = record.by == "main"
+        if record.kind == "oneShot" and (record.effects or record.reverted_by != "main"):
+            self.one_shot_confirmed[record.run] = record.reverted_by == "main"
 
 
 def encode_open_entry(record: UndoRecord) -> bytes:
@@ -127,7 +127,7 @@ def encode_done_entry(run: str, effects: Effects, by: str) -> bytes:
 def encode_record(record: UndoRecord) -> bytes:
     """Encode a record as its `open` entry, followed by its `done` entry if it has one."""
     opening = encode_open_entry(record)
-    return opening + encode_done_entry(record.run, record.effects, record.by) if record.done else opening
+    return opening + encode_done_entry(record.run, record.effects, record.reverted_by) if record.done else opening
 
 
 def parse_journal(data: bytes, source: str = "the undo journal") -> JournalContents:

@@ -28,7 +28,7 @@ class Reverter:
         """Create a reverter.
 
         Args:
-            by: The name of this process in the journal. See `UndoRecord.by`.
+            by: The name of this process in the journal. See `UndoRecord.reverted_by`.
             slow_executor: Runs the records that may hang, so that they delay no others. If it is None, all records run
                 in the caller's thread.
         """

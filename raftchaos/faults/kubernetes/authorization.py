@@ -71,20 +71,20 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
         server = Kubernetes(in_cluster_url())
     except UsageError as error:
         raise Refused(f"cannot determine whether the node {node} allows faults: {error}", hint=error.hint) from None
-    namespaces = {""} if radius.node else set[str]()
-    if radius.node and consent_annotation(server.get(f"/api/v1/nodes/{node}")) != "enabled":
+    namespaces = {""} if radius.affects_node else set[str]()
+    if radius.affects_node and consent_annotation(server.get(f"/api/v1/nodes/{node}")) != "enabled":
         raise Refused(
             f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
         )
-    protected_namespaces = step.mandate.spared if step.mandate else ()
+    protected_namespaces = step.impersonation.spared if step.impersonation else ()
     checker = _ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
         namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected_namespaces}, ""))
-    if radius.all_pods:  # The node's consent covers its pods, except those that opt out.
+    if radius.affects_all_pods:  # The node's consent covers its pods, except those that opt out.
         for pod in _list_pods_on_node(server, node):
             checker.check(pod, set(protected_namespaces).difference(SYSTEM_NAMESPACES), "enabled")
-    if step.mandate is not None:
-        _check_user(server, step.mandate, namespaces)
+    if step.impersonation is not None:
+        _check_user(server, step.impersonation, namespaces)
 
 
 def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
@@ -97,15 +97,15 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
         NotFound: If a host cannot be resolved.
         ApiServerFailed: If the Kubernetes API cannot be queried.
     """
-    if experiment.mandate is None or not (experiment.mandate.user or experiment.mandate.within):
+    if experiment.impersonation is None or not (experiment.impersonation.user or experiment.impersonation.within):
         return
-    probes = (*experiment.steady_state, *(hook.asks for hook in experiment.hooks))
+    probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
     requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
         (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
         for probe in probes
         if probe.type not in _PASSIVE_PROBE_TYPES
     ]
-    requests += [(type(load.sends), load.sends.to_document()) for load in experiment.load]
+    requests += [(type(load.parameters), load.parameters.to_document()) for load in experiment.load]
     hosts = set[str]()
     namespaces = set[str]()
     for parameter_class, parameters in requests:
@@ -113,7 +113,7 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
             hosts |= named_hosts
         else:
             namespaces.add(str(parameters.get("namespace", "")))
-    _check_user(server, experiment.mandate, namespaces | set(_namespaces_of_hosts(server, hosts)))
+    _check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
 
 
 def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
@@ -198,12 +198,12 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
         )
         yield from server.get(f"/api/v1/namespaces/{radius.controller_path.split('/')[5]}/pods?{labels}")["items"]
     selected = {pod.uid: pod for pod in step.pods}
-    if not (radius.pods - selected.keys() or radius.addresses):
-        for uid in sorted(radius.pods):
+    if not (radius.pod_uids - selected.keys() or radius.addresses):
+        for uid in sorted(radius.pod_uids):
             with suppress(NotFound):
                 yield fetch_pod(server, selected[uid])
         return
-    unmatched_uids = set(radius.pods - selected.keys())
+    unmatched_uids = set(radius.pod_uids - selected.keys())
     for resource in _list_pods_on_node(server, node):
         uids = {
             resource["metadata"]["uid"],
@@ -211,7 +211,7 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
         }
         addresses = [ip_address(pod_ip["ip"]) for pod_ip in resource["status"].get("podIPs") or ()]
         has_own_network = not resource["spec"].get("hostNetwork")  # Otherwise the pod has the node's address.
-        if uids & radius.pods or (
+        if uids & radius.pod_uids or (
             has_own_network and any(address in network for network in radius.addresses for address in addresses)
         ):
             unmatched_uids -= uids

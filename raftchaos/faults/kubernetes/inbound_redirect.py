@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import HTTPS, format_address, parse_service
+from raftchaos.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import Host
@@ -74,7 +74,7 @@ class PodRedirector:
     def __init__(self, host: Host, fault: str) -> None:
         self._host = host
         self._fault_type = fault
-        self._table = ruleset.table_name(host.owner)
+        self._table = ruleset.table_name(host.owner_id)
         self._resolved: TargetCache[PodPort] = TargetCache()
         self._rules: dict[tuple[str, str], _RedirectRule] = {}
 
@@ -113,7 +113,7 @@ class PodRedirector:
             Refused: If TLS must be terminated, but a pod trusts no certificate of raftchaos.
             NotFound: If a pod is not on this node.
         """
-        host, port, _ = parse_service(HTTPS + destination)
+        host, port, _ = parse_service(HTTPS_PREFIX + destination)
         targets = []
         addresses = []
         with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
@@ -128,7 +128,9 @@ class PodRedirector:
                     "(docs/how-to/payment-provider.md), or use a connection-level fault, such as latency",
                 )
             targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
-            self._resolved[targets[-1]] = PodPort(netns, port, calls=OutboundCalls(host, addresses, certificates))
+            self._resolved[targets[-1]] = PodPort(
+                netns, port, outbound_calls=OutboundCalls(host, addresses, certificates)
+            )
         return tuple(sorted(targets))
 
     def is_pod_target(self, target: str) -> bool:
@@ -141,7 +143,7 @@ class PodRedirector:
 
     def dry_run(self, target: str) -> str | None:
         """Describe the side effects of a fault on a target, or return None if there are none."""
-        if self.is_pod_target(target) and (calls := self._resolved[target].calls):
+        if self.is_pod_target(target) and (calls := self._resolved[target].outbound_calls):
             return (
                 f"closes idle connections to {calls.host} at the start, and all new connections to that port at the end"
             )
@@ -155,7 +157,7 @@ class PodRedirector:
         name = ruleset.injection_name(self._fault_type, key, target)
         step = {"do": "network.rules", "table": self._table, "name": name, "inode": netns.inode, "path": netns.path}
         self._rules[key, target] = _RedirectRule(netns, step)
-        if self._resolved[target].calls:
+        if self._resolved[target].outbound_calls:
             step |= {
                 "do": "network.calls",
                 "port": self._resolved[target].port,
@@ -169,7 +171,7 @@ class PodRedirector:
     async def acquire_proxy(self, target: str) -> None:
         """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
         port = self._host.pod_ports.setdefault(target, self._resolved[target])
-        port.users += 1
+        port.reference_count += 1
         try:
             async with port.lock:
                 if port.listener is None:
@@ -195,8 +197,8 @@ class PodRedirector:
     def _proxy_spec(self, target: str, port: PodPort, listener: socket.socket) -> ProxySpec:
         name = target.removeprefix(PROXY_TARGET_PREFIX)
         address = format_address(*listener.getsockname()[:2])
-        if (calls := port.calls) is None:
-            return ProxySpec(name, address, f"localhost:{port.port}", through=True)
+        if (calls := port.outbound_calls) is None:
+            return ProxySpec(name, address, f"localhost:{port.port}", is_transparent=True)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
             files = (
@@ -206,9 +208,11 @@ class PodRedirector:
             )
         except OSError as error:
             raise InjectionFailed(f"cannot set up a proxy for the calls of {name}: {error}") from None
-        scheme = HTTPS if calls.certificates else ""
+        scheme = HTTPS_PREFIX if calls.certificates else ""
         upstream = f"{scheme}{calls.host}:{port.port}"
-        return ProxySpec(name, address, upstream, *files, through=True, calls_of=f"{port.netns.inode}:{port.port}")
+        return ProxySpec(
+            name, address, upstream, *files, is_transparent=True, pod_port_group=f"{port.netns.inode}:{port.port}"
+        )
 
     async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
@@ -220,22 +224,22 @@ class PodRedirector:
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
         proxy_port = port.listener.getsockname()[1]
-        if port.calls:
+        if port.outbound_calls:
             outbound_redirect.add_rules(builder, port.port, proxy_port)
         else:
             live_set = builder.qualified_name("live")
             statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
             builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
-        existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.calls else []
+        existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.outbound_calls else []
         (problem,) = await run_blocking(install_rules, [(port.netns, builder.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end
         port.redirecting_keys.add(key)
         # Close the existing connections in the background, since that may exceed the injection's timeout.
-        if port.calls and port.calls.closing_task is None:
-            port.calls.closing_task = asyncio.create_task(
-                outbound_redirect.close_existing(port.netns, port.port, port.calls, existing)
+        if port.outbound_calls and port.outbound_calls.closing_task is None:
+            port.outbound_calls.closing_task = asyncio.create_task(
+                outbound_redirect.close_existing(port.netns, port.port, port.outbound_calls, existing)
             )
 
     async def stop_redirect(self, key: str, target: str) -> None:
@@ -244,7 +248,7 @@ class PodRedirector:
         rule = self._rules[key, target]
         rule.expires_at = 0.0
         port.redirecting_keys.discard(key)
-        await run_blocking(undo.expire_rules if port.calls else undo.delete_injection, rule.undo_step)
+        await run_blocking(undo.expire_rules if port.outbound_calls else undo.delete_injection, rule.undo_step)
 
     async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
         """Close the connections that depend on the NAT rules, delete those rules, and return the counters.
@@ -253,12 +257,12 @@ class PodRedirector:
         """
         port = self._host.pod_ports[target]
         counters = self.effects(target)
-        if port.calls:
-            if not port.redirecting_keys and port.calls.closing_task is not None:
-                port.calls.closing_task.cancel()
-                port.calls.closing_task = None
+        if port.outbound_calls:
+            if not port.redirecting_keys and port.outbound_calls.closing_task is not None:
+                port.outbound_calls.closing_task.cancel()
+                port.outbound_calls.closing_task = None
             still_redirected = (
-                other for other in self._host.pod_ports.values() if other.calls and other.redirecting_keys
+                other for other in self._host.pod_ports.values() if other.outbound_calls and other.redirecting_keys
             )
             if (port.netns.inode, port.port) not in {(other.netns.inode, other.port) for other in still_redirected}:
                 counters |= await outbound_redirect.close_redirected(port.netns, port.port)
@@ -268,22 +272,26 @@ class PodRedirector:
     def effects(self, target: str) -> dict[str, int]:
         """Return the counters for the outbound connections that a pod had opened before the fault."""
         port = self._host.pod_ports.get(target)
-        return {name: count for name, count in port.calls.counters.items() if count} if port and port.calls else {}
+        return (
+            {name: count for name, count in port.outbound_calls.counters.items() if count}
+            if port and port.outbound_calls
+            else {}
+        )
 
     async def release_proxy(self, target: str) -> None:
         """Stop the target's proxy unless another fault uses it. Its connections continue. Raises `RaftchaosError`."""
         port = self._host.pod_ports.get(target)
         if port is None:
             return
-        port.users -= 1
+        port.reference_count -= 1
         async with port.lock:
-            if port.users == 0 and port.listener is not None:
+            if port.reference_count == 0 and port.listener is not None:
                 await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
                 port.listener.close()
                 port.listener = None
-            if port.users == 0 and port.calls:
+            if port.reference_count == 0 and port.outbound_calls:
                 await run_blocking(partial(shutil.rmtree, self._certificate_directory(target), ignore_errors=True))
-            if port.users == 0:  # Another fault may have acquired the proxy in the meantime.
+            if port.reference_count == 0:  # Another fault may have acquired the proxy in the meantime.
                 self._host.pod_ports.pop(target, None)
 
     async def renew(self, lease_end: float) -> None:

@@ -86,7 +86,7 @@ class PatchFault(CatalogueFault[P], Generic[P]):
             "path": change.path,
             "name": change.name,
             "patch": change.patch(change.after, change.before),
-            "note": f"undo-{process_tree.make_token(self._host.owner, key, target)}",
+            "note": f"undo-{process_tree.make_token(self._host.owner_id, key, target)}",
         }
         self._injections[key, target] = change, step
         return [step]

@@ -19,7 +19,7 @@ class PodPort:
     """The network namespace of the pod."""
     port: int
     listener: socket.socket | None = None
-    users: int = 0
+    reference_count: int = 0
     """The number of faults on the port, including those that are waiting to begin."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while the proxy is opened or closed."""
@@ -27,7 +27,7 @@ class PodPort:
     """The kubelet's probes that the latest experiment exempts from faults and that the proxy can recognize."""
     has_tls_probes: bool = False
     """Whether there are further exempt probes, which use TLS and so cannot be recognized."""
-    calls: OutboundCalls | None = None
+    outbound_calls: OutboundCalls | None = None
     """Set if the port belongs to a remote host that the pod calls, rather than to the pod itself."""
     redirecting_keys: set[str] = field(default_factory=set)
     """The keys of the faults whose nftables rules currently redirect connections to the proxy."""

@@ -86,8 +86,8 @@ class NftFault(CatalogueFault[P], Generic[P]):
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalogue, parameters, host)
-        self._owner = host.owner
-        self._table = ruleset.table_name(host.owner)
+        self._owner = host.owner_id
+        self._table = ruleset.table_name(host.owner_id)
         self._install_batcher: Batcher[NamespacedScript, None] = Batcher(
             lambda batch: install_rules(batch, host.inherited_fds)
         )

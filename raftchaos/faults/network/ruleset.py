@@ -31,7 +31,7 @@ TABLE_PREFIX: Final = "raftchaos_"
 """The common prefix of the table names of all peers."""
 INCOMING: Final = "incoming"
 OUTGOING: Final = "outgoing"
-PASSED: Final = "passed"
+PASSED_COUNTER: Final = "passed"
 """The counter of matched packets that a probabilistic fault let through."""
 EARLY_PRIORITY: Final = -300
 """The priority of outgoing chains: raw, which precedes connection tracking and the host's own rules."""
@@ -40,7 +40,7 @@ LATE_PRIORITY: Final = 300
 DISCARD_MARK: Final = 0x72616674
 """The mark of a locally sent packet that was rerouted to loopback to be dropped there."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
-COUNTERS: Final = (INCOMING, OUTGOING, PASSED, "dropped")
+COUNTERS: Final = (INCOMING, OUTGOING, PASSED_COUNTER, "dropped")
 _MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
 
@@ -139,7 +139,7 @@ def parse_comment(comment: str) -> tuple[str, str]:
 def drop_action(percent: float) -> PacketAction:
     """Return the action that silently drops a percentage of the packets."""
     condition = _probability_condition(percent)
-    count_passed_statements = () if percent >= 100 else (f"counter name {PASSED}",)
+    count_passed_statements = () if percent >= 100 else (f"counter name {PASSED_COUNTER}",)
     return PacketAction(
         (f"{condition}counter name {INCOMING} drop", *count_passed_statements),
         (f"{condition}counter name {OUTGOING} drop", *count_passed_statements),
@@ -232,7 +232,7 @@ def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, i
         "packets_out": outgoing[0],
         "bytes": incoming[1] + outgoing[1],
     }
-    for name in (PASSED, "dropped"):
+    for name in (PASSED_COUNTER, "dropped"):
         if counters.get(name, (0, 0))[0]:
             effect[name] = counters[name][0]
     return effect

@@ -18,7 +18,7 @@ from raftchaos.model.spec.safety import DISARM_HINT
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
-HINT: Final = f"choose other hosts or ports, or {DISARM_HINT}"
+SELF_ISOLATION_HINT: Final = f"choose other hosts or ports, or {DISARM_HINT}"
 _MAX_EPHEMERAL_FRACTION: Final = 0.1
 """The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
 
@@ -53,17 +53,19 @@ def check_packet_match(
         ephemeral: The first and last source port of outgoing connections.
     """
     if packet_match.is_unrestricted:
-        raise Refused("the fault names neither a host nor a port, so it would cut off everything", hint=HINT)
+        raise Refused(
+            "the fault names neither a host nor a port, so it would cut off everything", hint=SELF_ISOLATION_HINT
+        )
     if not own:
         return
     if not packet_match.ports and not packet_match.local_ports and _matches_loopback(packet_match):
-        raise Refused("the fault would cut this peer off from loopback", hint=HINT)
+        raise Refused("the fault would cut this peer off from loopback", hint=SELF_ISOLATION_HINT)
     for address, port in cluster:
         if _matches_peer_traffic(packet_match, address, port, {cluster_port for _, cluster_port in cluster}, ephemeral):
             raise Refused(
                 f"the fault would cut this peer off from its own cluster: it affects the peer's traffic with {address} "
                 f"(port {port})",
-                hint=HINT,
+                hint=SELF_ISOLATION_HINT,
             )
 
 
@@ -72,7 +74,7 @@ def check_peer_names(unresolvable: Iterable[str]) -> None:
     if names := sorted(unresolvable):
         raise Refused(
             f"the fault would cut this peer off from its own cluster: the peer needs DNS to resolve {', '.join(names)}",
-            hint=HINT,
+            hint=SELF_ISOLATION_HINT,
         )
 
 

@@ -58,7 +58,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that runs the `revert` executable. The executor fills in the parameters."""
         folder = str(self._plugin_directory(target.removeprefix(TARGET_PREFIX)))
-        token = process_tree.make_token(self._host.owner, key, target)
+        token = process_tree.make_token(self._host.owner_id, key, target)
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
         return [{**step, "parameters": {}}]
 

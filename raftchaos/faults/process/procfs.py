@@ -81,7 +81,7 @@ def read_process(pid: int) -> ProcessStatus | None:
     is_kernel_thread = bool(stat.flags & _PF_KTHREAD)
     return ProcessStatus(
         pid,
-        stat.start,
+        stat.start_ticks,
         stat.state,
         stat.name,
         is_kernel_thread=is_kernel_thread,
@@ -124,7 +124,7 @@ def _scan_process_tree() -> tuple[dict[int, ProcessStatus], dict[int, list[int]]
 _shared_process_tree = SharedScan(_scan_process_tree)
 
 
-def find_offspring(pid: int, start: int, session: int) -> list[ProcessStatus]:
+def find_descendants(pid: int, start: int, session: int) -> list[ProcessStatus]:
     """Return the descendants of a process, even if it has exited.
 
     Orphans are found by including every process of the same session that did not start before it.

@@ -38,7 +38,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         super().__init__(catalogue, catalogue.parameters, host)
         self._proxy = host.proxy
         self._mitm_proxies = host.mitm_proxies
-        self._clusters = host.clusters
+        self._clusters = host.upstream_cluster_proxies
         self._active: set[tuple[str, str]] = set()
         self._pod_redirector = PodRedirector(host, catalogue.type)
         self._with_pod_proxy: set[tuple[str, str]] = set()
@@ -111,7 +111,9 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             self._with_pod_proxy.add((key, target))
         encoded = encode_for_proxy(parameters)
         exempt_probes = self._pod_redirector.exempt_probes(target)
-        spec = FaultSpec(data_plane_key(key, target), self.type, name, encoded, seed, lease_end, spares=exempt_probes)
+        spec = FaultSpec(
+            data_plane_key(key, target), self.type, name, encoded, seed, lease_end, exempt_probes=exempt_probes
+        )
         await self._proxy.inject(spec)
         if in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
             await self._pod_redirector.start_redirect(key, target, lease_end)
@@ -139,7 +141,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         expected = set(self._active)
         if not expected or not self._proxy.ready:
             return self._pod_redirector.ended_early()
-        active = await self._proxy.active_keys()
+        active = await self._proxy.types_and_proxies()
         ended = {
             injection_id: "the proxy process has ended the fault"
             for injection_id in expected
@@ -154,7 +156,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the injections of this type that the data plane reports as active."""
-        active = await self._proxy.active_keys()
+        active = await self._proxy.types_and_proxies()
         return [
             (key.rpartition("@")[0] or key, PROXY_TARGET_PREFIX + name)
             for key, (fault, name) in active.items()

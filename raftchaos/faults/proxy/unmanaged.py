@@ -82,7 +82,7 @@ class UnmanagedFaults:
 
     # ---- queries
 
-    def active_keys(self) -> Set[str]:
+    def types_and_proxies(self) -> Set[str]:
         """Return the keys of the active faults."""
         return self._active.keys()
 
@@ -252,7 +252,7 @@ class UnmanagedFaults:
             self._check_can_inject()
 
     def _is_ready(self) -> bool:
-        return self._executor.clean and self._proxy.ready
+        return self._executor.has_reverted_leftovers and self._proxy.ready
 
     def _check_can_inject(self, *, allow_unready: bool = False) -> None:
         if self._stopping:

@@ -20,15 +20,15 @@ class ProcessStat:
     parent: int
     group: int
     session: int
-    start: int
+    start_ticks: int
     """The start time in clock ticks since boot. Together with the PID, it identifies the process."""
     name: str
     """The command name as `ps` shows it, at most 15 characters long."""
     flags: int
     """The PF_* flags from linux/sched.h."""
-    ticks: int
+    cpu_ticks: int
     """The CPU time of the process and its exited children, in clock ticks."""
-    killed: bool
+    has_pending_sigkill: bool
     """Whether SIGKILL is pending. The process runs no more code, but cannot exit while blocked on a disk."""
 
 
@@ -46,18 +46,18 @@ def read_stat(pid: int) -> ProcessStat | None:
         parent=int(fields[1]),
         group=int(fields[2]),
         session=int(fields[3]),
-        start=int(fields[19]),
+        start_ticks=int(fields[19]),
         name=head.partition("(")[2],
         flags=int(fields[6]),
-        ticks=sum(map(int, fields[11:15])),
-        killed=bool(int(fields[28]) >> signal.SIGKILL - 1 & 1),
+        cpu_ticks=sum(map(int, fields[11:15])),
+        has_pending_sigkill=bool(int(fields[28]) >> signal.SIGKILL - 1 & 1),
     )
 
 
 def process_start_time(pid: int) -> int:
     """Return the start time of a process in clock ticks, or 0 if it has exited or is a zombie."""
     stat = read_stat(pid)
-    return 0 if stat is None or stat.state in "ZX" else stat.start
+    return 0 if stat is None or stat.state in "ZX" else stat.start_ticks
 
 
 class WatchedProcess:
@@ -72,7 +72,7 @@ class WatchedProcess:
         with contextlib.suppress(OSError):
             self._pidfd = os.pidfd_open(pid)
         stat = read_stat(pid)
-        if stat is None or stat.start != start:
+        if stat is None or stat.start_ticks != start:
             self.close()
             return
         self._is_group_leader = stat.group == pid
@@ -91,7 +91,12 @@ class WatchedProcess:
             if poll.poll(0):
                 return False
         stat = read_stat(self.pid)
-        return stat is not None and stat.start == self.start != 0 and stat.state not in "ZX" and not stat.killed
+        return (
+            stat is not None
+            and stat.start_ticks == self.start != 0
+            and stat.state not in "ZX"
+            and not stat.has_pending_sigkill
+        )
 
     def kill(self) -> None:
         """Send SIGKILL to the process and its process group.
@@ -117,7 +122,7 @@ class WatchedProcess:
         if self._is_group_leader:
             return [stat for stat in stat_by_pid.values() if stat.group == self.pid and stat.session == self._session]
         own_stat = stat_by_pid.get(self.pid)
-        if own_stat is None or own_stat.start != self.start:
+        if own_stat is None or own_stat.start_ticks != self.start:
             return []
         return [
             stat

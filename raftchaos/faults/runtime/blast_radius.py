@@ -34,11 +34,11 @@ _NETNS_INODE: Final = re.compile(r"netns=(\d+)")
 class TargetBlastRadius(NamedTuple):
     """The parts of a Kubernetes node that a fault affects."""
 
-    node: bool = False
+    affects_node: bool = False
     """Whether the fault affects something that belongs to no pod."""
-    all_pods: bool = False
+    affects_all_pods: bool = False
     """Whether the fault affects the entire node, including all of its pods."""
-    pods: frozenset[str] = frozenset()
+    pod_uids: frozenset[str] = frozenset()
     """The UIDs of the pods that are known to be affected."""
     addresses: tuple[Network, ...] = ()
     """Pods with these addresses are also affected, because the node forwards their traffic."""
@@ -46,7 +46,7 @@ class TargetBlastRadius(NamedTuple):
     """The API path of a workload controller, such as a Deployment, whose pods are affected on all nodes."""
 
 
-_ENTIRE_NODE: Final = TargetBlastRadius(node=True, all_pods=True)
+_ENTIRE_NODE: Final = TargetBlastRadius(affects_node=True, affects_all_pods=True)
 
 
 def find_blast_radius(target: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
@@ -63,7 +63,7 @@ def find_blast_radius(target: str, parameters: Parameters, node: NodeContext) ->
 
 
 def _selected_pods_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    return TargetBlastRadius(pods=frozenset(pod.uid for pod in node.pods)) if node.pods else _ENTIRE_NODE
+    return TargetBlastRadius(pod_uids=frozenset(pod.uid for pod in node.pods)) if node.pods else _ENTIRE_NODE
 
 
 def _node_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
@@ -94,7 +94,7 @@ def _command_radius(name: str, parameters: Parameters, node: NodeContext) -> Tar
     """Return the entire node, since a command can do anything. The selected processes' pods are listed too."""
     selects_processes = isinstance(parameters, ProcessSelection) and parameters.has_selector
     selected = _radius_of_pids(_selected_pids(parameters, node)) if selects_processes else TargetBlastRadius()
-    return _ENTIRE_NODE._replace(pods=selected.pods)
+    return _ENTIRE_NODE._replace(pod_uids=selected.pod_uids)
 
 
 def _cgroup_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
@@ -107,7 +107,7 @@ def _cgroup_radius(name: str, parameters: Parameters, node: NodeContext) -> Targ
 
 def _path_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
     owners = pods.pods_owning_path(name)
-    return TargetBlastRadius(node=not node.pods, pods=owners | {pod.uid for pod in node.pods})
+    return TargetBlastRadius(affects_node=not node.pods, pod_uids=owners | {pod.uid for pod in node.pods})
 
 
 def _network_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
@@ -141,7 +141,7 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
     listening_pids = procfs.pids_listening_on_ports(port_ranges, iter_processes()) if port_ranges else frozenset()
     listeners_radius = _radius_of_pids(listening_pids)
     return _ENTIRE_NODE._replace(
-        pods=listeners_radius.pods, addresses=tuple(network for network in networks if network.prefixlen)
+        pod_uids=listeners_radius.pod_uids, addresses=tuple(network for network in networks if network.prefixlen)
     )
 
 
@@ -173,7 +173,7 @@ def _radius_of_pids(pids: Iterable[int]) -> TargetBlastRadius:
     """
     # A process without cgroups has exited.
     uids = {pods.parse_pod_uid(groups) for pid in with_descendants(pids) if (groups := read_cgroup_file(pid))}
-    return TargetBlastRadius(node=None in uids, pods=frozenset(filter(None, uids)))
+    return TargetBlastRadius(affects_node=None in uids, pod_uids=frozenset(filter(None, uids)))
 
 
 def _selected_pids(parameters: Parameters, node: NodeContext) -> list[int]:

@@ -1,6 +1,6 @@
 """Arithmetic on effect counters, which record what a fault did to its targets.
 
-Every fault has the counter `touched`, which is zero if the fault had no effect.
+Every fault has the counter `touched_count`, which is zero if the fault had no effect.
 """
 
 from __future__ import annotations
@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 
-def touched(effect: Mapping[str, int]) -> int:
-    """Return the counter `touched`, or else the largest counter that measures neither bytes nor time."""
+def touched_count(effect: Mapping[str, int]) -> int:
+    """Return the counter `touched_count`, or else the largest counter that measures neither bytes nor time."""
     if "touched" in effect:
         return effect["touched"]
     return max((count for name, count in effect.items() if not name.endswith(("bytes", "_ms"))), default=0)
 
 
 def add(total: dict[str, int], effect: Mapping[str, int]) -> None:
-    """Add the counters of one target, including `touched`, to the fault's `total` in place."""
-    counters = {**effect, "touched": touched(effect)}
+    """Add the counters of one target, including `touched_count`, to the fault's `total` in place."""
+    counters = {**effect, "touched": touched_count(effect)}
     for name, count in counters.items():
         total[name] = total.get(name, 0) + int(count)
 

@@ -123,9 +123,9 @@ class FaultExecutor:
         self._task_group: asyncio.TaskGroup | None = None
         self._lease_renewed = asyncio.Event()
         self._has_injections = asyncio.Event()  # The monitors sleep while this is clear.
-        self.on_trouble: Callable[[], None] = lambda: None
+        self.on_run_state_changed: Callable[[], None] = lambda: None
         """Called when a run has ended early, or another process has written to the undo journal."""
-        self._journal.on_change = lambda: self.on_trouble()
+        self._journal.on_change = lambda: self.on_run_state_changed()
 
     # ---- queries
 
@@ -135,7 +135,7 @@ class FaultExecutor:
         return tuple(sorted(self._faults))
 
     @property
-    def clean(self) -> bool:
+    def has_reverted_leftovers(self) -> bool:
         """Whether the reaper is running and has reverted all faults of the peer's earlier incarnations."""
         if self._leftover_runs and self._reaper.running:
             self._leftover_runs &= self.unfinished_runs()
@@ -144,7 +144,7 @@ class FaultExecutor:
     @property
     def ready(self) -> bool:
         """Whether a fault may be injected now."""
-        return self.clean and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
+        return self.has_reverted_leftovers and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
 
     async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
         """Return the sorted targets of a step on this node."""
@@ -245,7 +245,7 @@ class FaultExecutor:
     def _report_early_end(self, run: str, problem: str) -> None:
         if run not in self._early_ends:
             self._early_ends[run] = problem
-            self.on_trouble()
+            self.on_run_state_changed()
 
     async def inventory(
         self, *, effects: bool = True, types: frozenset[str] | None = None

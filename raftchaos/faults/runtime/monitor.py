@@ -140,7 +140,7 @@ class ReplacementMonitor:
             for run, targets in list(self.runs.items()):
                 # A revert may have begun during the check.
                 if await self._was_replaced(targets) and run in self.runs:
-                    self._end_run(run, run_reasons.REPLACED)
+                    self._end_run(run, run_reasons.TARGET_REPLACED)
 
     async def awaits_replacement_pod(self, run: str) -> bool:
         """Return whether a run's pod has exited, in which case the run moves to its replacement instead of failing."""

@@ -66,7 +66,9 @@ class TargetResolver:
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
-        node = NodeContext(self._node, tuple(sorted(self._proxy_names())), step.disarm, passthrough_proxies, pods)
+        node = NodeContext(
+            self._node, tuple(sorted(self._proxy_names())), step.disarmed_safety_nets, passthrough_proxies, pods
+        )
 
         def resolve_all() -> list[tuple[str, ...]]:
             return [

@@ -111,7 +111,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that kills the stressor's processes and removes its files, none of which exist yet."""
-        token = process_tree.make_token(self._host.owner, key, target)
+        token = process_tree.make_token(self._host.owner_id, key, target)
         container_process = self._container_processes.get(target)
         cgroup = cgroups.stressor_cgroup_path(token) if container_process is None else None
         step = {

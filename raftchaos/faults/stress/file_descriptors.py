@@ -92,7 +92,9 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
             return super().undo_steps(key, target)
         pid = int(target.partition(":")[2])
         proc = read_process(pid)
-        lowered_limits_file = str(self._state_dir / f"{process_tree.make_token(self._host.owner, key, target)}-limits")
+        lowered_limits_file = str(
+            self._state_dir / f"{process_tree.make_token(self._host.owner_id, key, target)}-limits"
+        )
         step: UndoStep = {"do": "resources.restore_files", "pid": pid, "lowered": lowered_limits_file}
         if proc is None:
             step |= {"start": 0, "session": 0, "soft": 0}
@@ -120,7 +122,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
                 return
             try:
                 soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-                new_limit = limit_that_leaves(parameters.leave, open_descriptors(pid))
+                new_limit = limit_leaving_free(parameters.leave, open_descriptors(pid))
                 if new_limit >= soft:
                     return
                 undo.record_lowered_limit(limit.step, new_limit)
@@ -177,7 +179,7 @@ def open_descriptors(pid: int) -> frozenset[int]:
     return frozenset(int(name) for name in os.listdir(f"/proc/{pid}/fd"))
 
 
-def limit_that_leaves(free: int, in_use: frozenset[int]) -> int:
+def limit_leaving_free(free: int, in_use: frozenset[int]) -> int:
     """Return the soft limit that leaves `free` descriptors unused.
 
     The limit bounds descriptor numbers rather than their count, and the numbers in use may have gaps.

@@ -130,7 +130,7 @@ def total_disk_bytes() -> tuple[int, int]:
 
 def _cpu_ticks(pid: int) -> int:
     stat = read_stat(pid)
-    return 0 if stat is None else stat.ticks
+    return 0 if stat is None else stat.cpu_ticks
 
 
 def _read_disk_bytes(pid: str) -> tuple[int, int]:

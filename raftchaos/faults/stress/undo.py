@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.errors import RevertFailed
-from raftchaos.faults.process.procfs import ProcessHandle, find_offspring
+from raftchaos.faults.process.procfs import ProcessHandle, find_descendants
 from raftchaos.faults.stress import cgroups, process_tree, progress_file
 
 _KILL_TIMEOUT_SECONDS: Final = 1.0
@@ -110,7 +110,7 @@ def has_no_free_descriptor(pid: int, limit: int) -> bool:
 
 def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
     """Raise the lowered limits of a process's descendants, and return True if none needed it."""
-    descendants = find_offspring(int(step["pid"]), int(step["start"]), int(step["session"]))
+    descendants = find_descendants(int(step["pid"]), int(step["start"]), int(step["session"]))
     return not [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
 
 

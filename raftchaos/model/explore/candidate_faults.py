@@ -64,7 +64,7 @@ def decode_candidate(candidate: Candidate) -> CandidateFault:
     return CandidateFault(candidate.type, convert(candidate.parameters, proxy_fault_type(candidate.type).parameters))
 
 
-def over_http(fault: CandidateFault, *, is_global: bool) -> CandidateFault:
+def http_equivalent(fault: CandidateFault, *, is_global: bool) -> CandidateFault:
     """Return the equivalent fault for HTTP/1.1.
 
     Args:
@@ -91,7 +91,7 @@ def over_http(fault: CandidateFault, *, is_global: bool) -> CandidateFault:
     return fault
 
 
-def over_grpc(fault: CandidateFault) -> CandidateFault | None:
+def grpc_equivalent(fault: CandidateFault) -> CandidateFault | None:
     """Return the equivalent fault for a gRPC call, or None if a gRPC client would not notice the fault."""
     parameters = _grpc_parameters(fault.parameters)
     return None if parameters is None else CandidateFault("grpc", parameters)

@@ -205,7 +205,7 @@ class LoadAmplification(Record, frozen=True):
     """The mean additional latency of a request, at the endpoint where it is highest."""
 
     @property
-    def piles_up(self) -> bool:
+    def may_exhaust_pools(self) -> bool:
         """Whether connection or thread pools may fill up.
 
         `wait_ms` is checked too, because an overloaded host lowers `open_factor` but not `wait_ms`.
@@ -297,16 +297,16 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     """The progress of a task's exploration."""
 
     findings: Findings = Findings()
-    over: str = ""
+    end_reason: str = ""
     """The reason why the exploration has ended (see `raftchaos.core.fsm.run_reasons`), or "" while it continues."""
-    absent: tuple[str, ...] = ()
+    absent_proxies: tuple[str, ...] = ()
     """The exploration's proxies that were not taking part on any node when it ended."""
-    last_turn: FaultIndex | None = None
+    last_global_fault: FaultIndex | None = None
     """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
-    turn_ended_ms: Count = 0
-    """The time at which the `last_turn` fault ended, or 0 if it was still active when the exploration ended."""
-    counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
+    global_fault_ended_ms: Count = 0
+    """The time at which the `last_global_fault` fault ended, or 0 if it was still active when the exploration ended."""
+    step_counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
     """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
-    again: Count | None = None
+    repeated_step: Count | None = None
     """The index of the step that is being repeated, because a lost node or an expired lease invalidated its first run.
     """

@@ -62,7 +62,7 @@ def step_for_fault_set(
         seconds,
         delay_before_seconds=_PAUSE_FRACTION * seconds,
         continue_on_failure=True,
-        disarm=disarm,
+        disarmed_safety_nets=disarm,
         stage=StepStage("search", "faults", len(faults), faults),
     )
 

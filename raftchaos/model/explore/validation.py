@@ -97,7 +97,7 @@ def resolve_exploration(
         (ResolvedFault(EXPLORE, {"exploration": to_plain(exploration)}),),
         seconds,
         retries=limits.MAX_STEP_RETRIES,
-        disarm=tuple(spec.safety.disarm),
+        disarmed_safety_nets=tuple(spec.safety.disarm),
     )
     experiment = replace(experiment, explore=exploration, steps=(step,), deadline_seconds=seconds)
     if explore.look_only:

@@ -25,7 +25,7 @@ class NameSample(Record, frozen=True, array_like=True):
     total: int
 
     @classmethod
-    def of(cls, names: Sequence[str], limit: int = 2) -> Self:
+    def from_names(cls, names: Sequence[str], limit: int = 2) -> Self:
         """Return a sample with at most `limit` names."""
         return cls(tuple(names[:limit]), len(names))
 

@@ -21,8 +21,8 @@ class EarlierStep(NamedTuple):
 
 
 def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
-    counts: dict[str, float] = {"asked": probe.asked, "bad": probe.bad, "unknown": probe.unknown}
-    return counts if probe.found is None else {**counts, "found": probe.found}
+    counts: dict[str, float] = {"asked": probe.total, "bad": probe.failed, "unknown": probe.not_run}
+    return counts if probe.latest_value is None else {**counts, "found": probe.latest_value}
 
 
 def evaluate_condition(

@@ -79,11 +79,11 @@ class Ramp(StrengthSearch):
 class StepVariant(NamedTuple):
     """The faults of a step at one strength.
 
-    `value` is the strength, or None if the step has neither a ramp nor a search.
+    `strength` is the strength, or None if the step has neither a ramp nor a search.
     """
 
     faults: tuple[ResolvedFault, ...]
-    value: float | None
+    strength: float | None
 
 
 def expand_step(

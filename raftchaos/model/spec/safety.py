@@ -92,7 +92,7 @@ class Safety(SpecModel):
             parameters={},
             expect={"above": self.abort_on_health_below},
             during=(ProbePhase.BEFORE, ProbePhase.CHAOS),
-            asked_by=SourcePolicy.TARGETS,
+            source_nodes=SourcePolicy.TARGETS,
             interval_seconds=limits.HEALTH_SAMPLE_SECONDS,
             failure_threshold=_HEALTH_FAILURE_THRESHOLD,
         )

@@ -30,25 +30,25 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     """The results of one steady-state probe over the whole task."""
 
     name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
-    asked: Count = 0
+    total: Count = 0
     """The number of times that the probe ran. For a traffic probe, the number of requests."""
-    bad: Count = 0
+    failed: Count = 0
     """The number of unexpected responses. For a traffic probe, the number of failed or slow requests."""
-    unknown: Count = 0
+    not_run: Count = 0
     """The number of times that the probe could not be run."""
-    found: Finite | None = None
+    latest_value: Finite | None = None
     """The numeric value of the latest response, if the probe extracts one."""
-    under: CountsUnderFaults = CountsUnderFaults()
+    counts_during_faults: CountsUnderFaults = CountsUnderFaults()
     """The counts while faults were active."""
-    before: ResponseTimePercentiles | None = None
+    latency_before: ResponseTimePercentiles | None = None
     """The response times before the first fault, or None if there are none."""
-    faults: ResponseTimePercentiles | None = None
+    latency_during: ResponseTimePercentiles | None = None
     """The response times while faults were active."""
-    after: ResponseTimePercentiles | None = None
+    latency_after: ResponseTimePercentiles | None = None
     """The response times after the last fault."""
-    below_ms: Count = 0
+    latency_limit_ms: Count = 0
     """The limit on the response time, or 0 if there is none."""
-    whole: CountsUnderFaults = CountsUnderFaults()
+    counts_since_first_fault: CountsUnderFaults = CountsUnderFaults()
     """The counts from the first fault to the end of the task, including the time between faults."""
 
 
@@ -57,7 +57,7 @@ class StoredAssertionResult(Record, frozen=True, omit_defaults=True):
 
     name: Annotated[str, Meta(max_length=2 * limits.MAX_NAME_LENGTH)]
     """The name of the assertion, as the document words it."""
-    claim: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+    kind: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     """The kind of assertion, as a value of `AssertionKind`."""
     reason: AssertionReason | Abridged
     held: bool | None = None
@@ -76,22 +76,22 @@ class BreachLocation(Record, frozen=True, array_like=True):
 
 
 class Evaluation(Record, frozen=True, omit_defaults=True):
-    """The evaluation of a task's service. If `broken`, `unknown` and `broke_in` are all None, the steady state held."""
+    """The evaluation of a task's service. If `recovery_failure`, `unknown` and `breach` are all None, the steady state held."""
 
-    broken: SteadyStateReason | None = None
+    recovery_failure: SteadyStateReason | None = None
     """The reason why the service did not recover. None if it recovered, or if recovery was not checked."""
-    unknown: SteadyStateReason | None = None
+    inconclusive_reason: SteadyStateReason | None = None
     """The reason why the result is inconclusive."""
     recovered_ms: Count | None = None
     """The time from the last fault until the steady state held again. None if no recovery was observed."""
-    clients: SteadyStateReason | None = None
+    client_summary: SteadyStateReason | None = None
     """A summary of what the clients of the proxies experienced while the faults were active."""
-    broke_in: BreachLocation | None = None
+    breach: BreachLocation | None = None
     """The step and time of the breach. None if no breach was observed."""
-    survived: SteadyStateReason | None = None
+    fault_summary: SteadyStateReason | None = None
     """A summary of how long the faults were active, and how many requests were bad in that time."""
     probes: tuple[StoredProbeSummary, ...] = ()
     assertions: tuple[StoredAssertionResult, ...] = ()
     """The results of the assertions, in the order of the document."""
-    anyway: SteadyStateReason | None = None
-    """Another possible cause of the breach besides the step in `broke_in`, or None if there is none."""
+    alternative_cause: SteadyStateReason | None = None
+    """Another possible cause of the breach besides the step in `breach`, or None if there is none."""

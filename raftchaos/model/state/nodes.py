@@ -20,13 +20,13 @@ class NodeStatus(StrEnum):
 class NodeIncident(Record, frozen=True, array_like=True):
     """A period in which a node was unhealthy, or the instant at which its peer restarted."""
 
-    what: str
+    reason: str
     """The reason why the node was degraded, or why its runs were ended (see `raftchaos.core.fsm.run_reasons`)."""
     since_ms: Count
     """The time at which the cluster learned of the incident."""
     until_ms: Count = 0
     """The time at which the incident ended, or 0 if it is ongoing."""
-    called: bool = False
+    had_clients: bool = False
     """Whether clients had been using the node's proxies before the incident."""
 
 
@@ -36,7 +36,7 @@ class Node(Record, frozen=True):
     name: str
     incarnation: Count
     """A number that increases with every start of the peer, and is never reused."""
-    directory: str
+    data_directory_id: str
     """The ID of the peer's data directory. A peer that has lost its data directory counts as a new member."""
     raft_address: str
     api_address: str
@@ -47,7 +47,7 @@ class Node(Record, frozen=True):
     """The features of the node's host, under the names that faults list in `needs`."""
     proxies: tuple[str, ...] = ()
     """The names of the node's proxies."""
-    called: tuple[str, ...] = ()
+    recently_used_proxies: tuple[str, ...] = ()
     """The proxies that clients have used recently."""
     version: str = ""
     failed_index: Count = 0
@@ -61,7 +61,7 @@ class Node(Record, frozen=True):
     """The names of the notification receivers, such as webhooks, that the node calls while it is the leader."""
     environment: str = ""
     """The only environment whose experiments the node accepts, or "" if it accepts all."""
-    troubles: tuple[NodeIncident, ...] = ()
+    incidents: tuple[NodeIncident, ...] = ()
     """The most recent incidents, oldest first."""
 
     @property

@@ -149,13 +149,13 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 class StepStage(Record, frozen=True, omit_defaults=True):
     """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
 
-    of: str
+    search_name: str
     """The name of the search that this stage belongs to."""
     parameter: str
     """The name of the fault parameter that the search varies."""
     value: Finite
     """The parameter's value in this stage."""
-    drawn: FaultSet = ()
+    fault_set: FaultSet = ()
     """In an exploration, the fault set that this step tries."""
 
 
@@ -166,16 +166,16 @@ class Condition(Record, frozen=True, omit_defaults=True):
     the index `of`. The runs of that step record the result, and the other steps reuse it.
     """
 
-    of: Count
+    step_index: Count
     """The index of the step at which the expression is evaluated."""
     expression: str
-    holds: bool = True
+    expected_value: bool = True
     """The value that the expression must have for the step to run. It is False for an `else` step."""
     wait_seconds: _Delay = 0.0
     """The time to wait for the expression to become true."""
 
     def __str__(self) -> str:
-        return self.expression if self.holds else f"not ({self.expression})"
+        return self.expression if self.expected_value else f"not ({self.expression})"
 
 
 class ResolvedStep(Record, frozen=True):
@@ -192,7 +192,7 @@ class ResolvedStep(Record, frozen=True):
     backoff_seconds: _Delay | None = None
     """The delay before the first retry after a failure, which doubles each time. None means failures are not retried.
     """
-    disarm: tuple[str, ...] = ()
+    disarmed_safety_nets: tuple[str, ...] = ()
     """The names of the safety nets that the experiment has switched off. A node checks this when it resolves targets.
     """
     stage: StepStage | None = None
@@ -204,7 +204,7 @@ class ResolvedStep(Record, frozen=True):
     """The step's condition, or None if it always runs."""
     retarget: bool = False
     """Whether a fault moves on to the replacement when its process or pod ends."""
-    mandate: Impersonation | None = None
+    impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     @property
@@ -215,7 +215,7 @@ class ResolvedStep(Record, frozen=True):
     @property
     def fault_set(self) -> FaultSet:
         """The fault set that this step of an exploration applies to all requests. Empty for any other step."""
-        return self.stage.drawn if self.stage else ()
+        return self.stage.fault_set if self.stage else ()
 
     def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
         """Return whether a node skips a fault of a fault set, because the fault's proxy is not among its `proxies`."""
@@ -266,7 +266,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     parameters: Mapping[str, Any]
     expect: Mapping[str, Any]
     during: tuple[ProbePhase, ...] = (ProbePhase.BEFORE, ProbePhase.CHAOS, ProbePhase.AFTER)
-    asked_by: SourcePolicy | TargetRule = SourcePolicy.ONE
+    source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that run the probe."""
     interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
@@ -295,7 +295,7 @@ class ResolvedHook(Record, frozen=True):
     """An action that is performed at the start or the end of a task."""
 
     at: tuple[HookAt, ...]
-    asks: ResolvedProbe
+    action: ResolvedProbe
     """The request or command and its expected result, expressed as a probe."""
 
 
@@ -303,9 +303,9 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     """Requests that are sent to a service from the time the task is accepted until it ends."""
 
     name: str
-    sends: LoadParameters
+    parameters: LoadParameters
     """The requests and their rate, which is the total over all sending nodes."""
-    sent_by: SourcePolicy | TargetRule = SourcePolicy.ONE
+    source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that send the requests."""
 
 
@@ -325,18 +325,18 @@ class AssertionKind(StrEnum):
 class ResolvedAssertion(Record, frozen=True):
     """A condition on the whole task. `raftchaos.model.spec.assertions` describes each kind."""
 
-    claim: AssertionKind
-    bound: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+    kind: AssertionKind
+    threshold: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
     """The threshold, whose unit depends on the kind."""
-    of: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
+    subject: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
     """The name of the probe, proxy or load that the assertion is about. Empty for anomalies."""
 
     @property
     def name(self) -> str:
         """A description of the assertion in the document's own terms."""
-        if self.claim is AssertionKind.LEDGER:
-            return f"{self.of}: {self.claim}"
-        return f"{self.of}: {self.claim} {self.bound:g}" if self.of else f"{self.claim} {self.bound:g}"
+        if self.kind is AssertionKind.LEDGER:
+            return f"{self.subject}: {self.kind}"
+        return f"{self.subject}: {self.kind} {self.threshold:g}" if self.subject else f"{self.kind} {self.threshold:g}"
 
 
 _Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limits.MAX_STEPS)]
@@ -365,7 +365,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The number of times that the sequence of steps runs."""
     steps_in_parallel: bool = False
     hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.MAX_HOOKS)] = ()
-    reported: bool = True
+    reporting_enabled: bool = True
     """Whether the nodes keep their observations for the task's report."""
     require_approval: bool = False
     """Whether someone other than the submitter must approve the task before it starts."""
@@ -374,7 +374,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     rollout: ResolvedRollout | None = None
     variables: Mapping[str, Any] = field(default_factory=dict)
     """The variables that the conditions of the steps refer to."""
-    mandate: Impersonation | None = None
+    impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     explore: Exploration | None = None
     """The search for weak spots, or None for an ordinary experiment.
@@ -389,8 +389,12 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """The steps with `mandate` copied into each, because a node receives only its step and not the experiment."""
-        return tuple(replace(step, mandate=self.mandate) for step in self.steps) if self.mandate else self.steps
+        """The steps with `impersonation` copied into each, because a node receives only its step and not the experiment."""
+        return (
+            tuple(replace(step, impersonation=self.impersonation) for step in self.steps)
+            if self.impersonation
+            else self.steps
+        )
 
     @property
     def is_sequential_exploration(self) -> bool:
@@ -405,7 +409,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     @property
     def disarmed_safety_nets(self) -> list[str]:
         """The sorted names of the safety nets that are switched off."""
-        return sorted({name for step in self.steps for name in step.disarm})
+        return sorted({name for step in self.steps for name in step.disarmed_safety_nets})
 
     @cached_property
     def packed(self) -> bytes:

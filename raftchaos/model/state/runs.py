@@ -107,7 +107,7 @@ class Run(Record, frozen=True, array_like=True):
     targets: tuple[str, ...] = ()
     """The targets as the node resolved them, such as `proxy:payments`."""
     planned_ms: Count = 0
-    asked_ms: Count = 0
+    deferred_ms: Count = 0
     """The last time that a limit deferred a node's request to start the run, or 0 if that never happened."""
     granted_ms: Count = 0
     active_ms: Count = 0

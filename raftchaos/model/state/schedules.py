@@ -44,30 +44,37 @@ class Schedule(Record, frozen=True):
     name: str
     """The name of the experiment."""
     orchestration: ResolvedOrchestration
-    when: ScheduleTiming
+    timing: ScheduleTiming
     policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
     starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
     """The maximum delay of a task that could not start on time because the cluster had no quorum or leader."""
     history_limit: Annotated[int, Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS)] = 10
     suspended: bool = False
-    next_ms: EpochMs = 0
+    next_due_ms: EpochMs = 0
     """The next due time, or 0 if there is none."""
     planned_ms: EpochMs = 0
-    """The time at which `next_ms` was computed, by the clock of the replicated log."""
+    """The time at which `next_due_ms` was computed, by the clock of the replicated log."""
     firings: Annotated[tuple[Firing, ...], Meta(max_length=limits.MAX_SCHEDULE_FIRINGS)] = ()
     """The most recent firings, oldest first."""
     saved_by: str = ""
     """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
-    by_token: bool = False
+    saved_with_token: bool = False
     """Whether `saved_by` used an API token. If so, no task starts once the token is invalid."""
-    token: str = ""
+    token_id: str = ""
     """The ID of the API token that `saved_by` used."""
 
     @property
     def digest(self) -> str:
         """The hexadecimal SHA-256 of the schedule's definition, ignoring its history, its owner and its suspension."""
         definition = replace(
-            self, suspended=False, next_ms=0, planned_ms=0, firings=(), saved_by="", by_token=False, token=""
+            self,
+            suspended=False,
+            next_due_ms=0,
+            planned_ms=0,
+            firings=(),
+            saved_by="",
+            saved_with_token=False,
+            token_id="",
         )
         return hashlib.sha256(pack(definition)).hexdigest()
 

@@ -99,7 +99,7 @@ class InterruptReason(StrEnum):
     DEADLINE = "deadline"
     STEP_FAILED = "stepFailed"
     STEADY_STATE = "steadyState"
-    NOT_WELL = "notWell"  # The service was unhealthy before the first fault.
+    UNHEALTHY_BASELINE = "notWell"  # The service was unhealthy before the first fault.
     UNKNOWN = "unknown"  # The health of the service could not be determined.
     BROKE = "broke"  # The service did not survive a stage of a bisection.
 
@@ -119,7 +119,7 @@ class ReasonCategory(StrEnum):
 
     STEADY_STATE = "steadyState"
     """The service did not keep its steady state."""
-    NOT_WELL = "notWell"
+    UNHEALTHY_BASELINE = "notWell"
     """The service was unhealthy before the first fault."""
     UNKNOWN = "unknown"
     """The health of the service could not be determined."""

@@ -33,53 +33,53 @@ class Task(Record, frozen=True):
     submitted_ms: Count
     deadline_ms: Count
     status: TaskStatus = TaskStatus.PENDING
-    final: TaskStatus | None = None
+    final_status: TaskStatus | None = None
     """The status with which the task will end. It is set when the task is stopped early."""
     explanation: Explanation = Explanation()
     """The reason why the task was stopped early."""
     started_ms: Count = 0
-    resting_ms: Count = 0
+    awaiting_health_since_ms: Count = 0
     """The time at which the task began to wait for a healthy service before its next fault.
 
     This is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
     planned.
     """
-    recovering_ms: Count = 0
+    recovering_since_ms: Count = 0
     """The time at which the last fault was reverted, if the task has been waiting for recovery since then."""
-    judged: Evaluation = Evaluation()
+    evaluation: Evaluation = Evaluation()
     """The evaluation of the service during the finished steps."""
-    reserved: Count = 0
+    reserved_bytes: Count = 0
     """The maximum number of bytes that the task and its runs may occupy in a snapshot."""
     submitted_by: str = ""
     """The name of the caller who submitted the task or saved its schedule."""
-    token: str = ""
+    token_id: str = ""
     """The ID of the API token that `submitted_by` used. The task ends if the token is revoked."""
-    led_by: str = ""
+    leader_at_submission: str = ""
     """The node that was the leader at submission."""
     approved_by: str = ""
     """The name of the caller who approved the task, if it required approval."""
     approved_ms: Count = 0
-    hooks_at: HookAt | None = None
+    hook_phase: HookAt | None = None
     """The group of hooks that is being called, or was called last."""
-    hooks_ms: Count = 0
-    """The time at which the hooks of `hooks_at` became due."""
-    called: tuple[HookCall, ...] = ()
+    hooks_due_ms: Count = 0
+    """The time at which the hooks of `hook_phase` became due."""
+    hook_calls: tuple[HookCall, ...] = ()
     """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
     """The services that the task's granted runs have targeted. Only the first few by name are kept.
 
     Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
     """
-    pods_ms: Count = 0
+    pods_refreshed_after_ms: Count = 0
     """The time at which the last run before the latest pod lookup ended.
 
     It is 0 if the pods have not been looked up again since the task was submitted.
     """
-    iteration: Count = 1
+    pods_iteration: Count = 1
     """The iteration for which the pods were last looked up. A later iteration may have begun since."""
-    joins: tuple[Count, ...] = ()
+    first_stages: tuple[Count, ...] = ()
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
-    searched: ExplorationRecord = ExplorationRecord()
+    exploration_progress: ExplorationRecord = ExplorationRecord()
     """The progress of the exploration, if the task is one."""
 
     @property
@@ -97,14 +97,14 @@ class Task(Record, frozen=True):
     @property
     def iterations(self) -> int:
         """The number of times that the sequence of steps runs."""
-        return max(self.joins, default=self.orchestration.iterations)
+        return max(self.first_stages, default=self.orchestration.iterations)
 
     def targets_in(self, iteration: int) -> tuple[str, ...]:
         """Return the targets that take part in an iteration."""
-        if not self.joins:
+        if not self.first_stages:
             return self.targets
         return tuple(
-            name for name, first_stage in zip(self.targets, self.joins, strict=True) if first_stage <= iteration
+            name for name, first_stage in zip(self.targets, self.first_stages, strict=True) if first_stage <= iteration
         )
 
     @property

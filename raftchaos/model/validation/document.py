@@ -322,16 +322,16 @@ def _uniquely_named_entries(
 
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     """Check that the steps fit into the deadline, since the task would otherwise always be cut off."""
-    stage_counts = Counter(step.stage.of for step in resolved.steps if step.stage is not None)
+    stage_counts = Counter(step.stage.search_name for step in resolved.steps if step.stage is not None)
     # The duration of each branch, by step index and value of the condition. Only one of the two branches runs.
     seconds_by_branch: dict[tuple[int, bool], float] = defaultdict(float)
     for index, step in enumerate(resolved.steps):
         expected_run_fraction = 1.0
         if step.stage is not None:
             # A bisection over n stages runs at most 2 * n.bit_length() of them.
-            stage_count = stage_counts[step.stage.of]
+            stage_count = stage_counts[step.stage.search_name]
             expected_run_fraction = min(1.0, 2 * stage_count.bit_length() / stage_count)
-        branch = (step.when.of, step.when.holds) if step.when else (index, True)
+        branch = (step.when.step_index, step.when.expected_value) if step.when else (index, True)
         wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
         active_seconds = step.duration_seconds if step.runs_full_duration else 0.0
         seconds_by_branch[branch] += expected_run_fraction * (wait_seconds + active_seconds)
@@ -469,7 +469,7 @@ def _build_experiment(
         ),
         iterations=spec.max_iterations,
         steps_in_parallel=spec.steps_in_parallel,
-        reported=spec.enable_reporting,
+        reporting_enabled=spec.enable_reporting,
         require_approval=spec.safety.require_approval,
         rollout=None if spec.rollout is None else spec.rollout.resolve(),
     )
@@ -479,10 +479,10 @@ def _build_step(
     model: ChaosOrchestration, step: UnconditionalStep, variant: StepVariant, when: Condition | None
 ) -> ResolvedStep:
     stage = None
-    if step.search is not None and variant.value is not None:
-        stage = StepStage(step.name, step.search.parameter, float(variant.value))
+    if step.search is not None and variant.strength is not None:
+        stage = StepStage(step.name, step.search.parameter, float(variant.strength))
     return ResolvedStep(
-        name=step.name if variant.value is None else f"{step.name} {variant.value:g}",
+        name=step.name if variant.strength is None else f"{step.name} {variant.strength:g}",
         scenario=step.scenario or ", ".join(fault.type for fault in variant.faults),
         faults=variant.faults,
         duration_seconds=step.duration_seconds,
@@ -490,7 +490,7 @@ def _build_step(
         continue_on_failure=step.continue_on_failure,
         retries=1 if step.retries is None else step.retries,
         backoff_seconds=step.effective_backoff_seconds,
-        disarm=tuple(model.spec.safety.disarm),
+        disarmed_safety_nets=tuple(model.spec.safety.disarm),
         stage=stage,
         pod_rules=resolve_pod_rules(step, model.spec, model.metadata.namespace or "default"),
         when=when,

@@ -75,7 +75,7 @@ def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
         parameters=arguments["parameters"],
         expect=arguments["expect"],
         during=tuple(phase for phase in ProbePhase if phase in model.during),
-        asked_by=resolve_source_nodes(model.from_),
+        source_nodes=resolve_source_nodes(model.from_),
         interval_seconds=model.interval_seconds,
         timeout_seconds=model.timeout_seconds,
         hiccup_seconds=model.hiccup_seconds,
@@ -177,21 +177,22 @@ def check_assertion(
     """Report an assertion that could never be decided. `probe_names` lists the probes that the document declares."""
     total_seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
     needed_seconds = {
-        AssertionKind.DETECTS: assertion.bound,
-        AssertionKind.BREAKER: assertion.bound + _BREAKER_SILENCE_SECONDS,
-    }.get(assertion.claim, 0.0)
+        AssertionKind.DETECTS: assertion.threshold,
+        AssertionKind.BREAKER: assertion.threshold + _BREAKER_SILENCE_SECONDS,
+    }.get(assertion.kind, 0.0)
     if needed_seconds > total_seconds:
-        actual = f"{assertion.bound:g}, but the steps take only {total_seconds:g} s"
+        actual = f"{assertion.threshold:g}, but the steps take only {total_seconds:g} s"
         context.problems.add(
             context.origin,
-            (*context.path, str(assertion.claim)),
+            (*context.path, str(assertion.kind)),
             actual,
             FieldConflict(f"steps of at least {needed_seconds:g} s"),
         )
-    if SUBJECT_FIELDS[assertion.claim] != "probe":
+    if SUBJECT_FIELDS[assertion.kind] != "probe":
         return
     probe = next(
-        (probe for probe in experiment.steady_state if probe.name == assertion.of and probe.name in probe_names), None
+        (probe for probe in experiment.steady_state if probe.name == assertion.subject and probe.name in probe_names),
+        None,
     )
     field = "probe"
     actual = ""
@@ -201,21 +202,21 @@ def check_assertion(
             tuple(probe_names), "" if probe_names else "the name of a probe, but steadyState has none"
         )
         context.problems.add(
-            context.origin, (*context.path, field), format_value(assertion.of), violation, word=assertion.of
+            context.origin, (*context.path, field), format_value(assertion.subject), violation, word=assertion.subject
         )
         return
-    if assertion.claim is AssertionKind.DETECTS and probe.type in _PASSIVE_PROBE_TYPES:
+    if assertion.kind is AssertionKind.DETECTS and probe.type in _PASSIVE_PROBE_TYPES:
         actual = f"a probe of the type {probe.type}"
         expected = "an active probe, such as alert or http"
-    elif assertion.claim is AssertionKind.DETECTS and ProbePhase.CHAOS in probe.during:
+    elif assertion.kind is AssertionKind.DETECTS and ProbePhase.CHAOS in probe.during:
         actual = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"
-    elif assertion.claim is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
+    elif assertion.kind is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
         actual = "a probe that need not hold after the faults"
         expected = "`after` in the `during` of this probe"
-    elif assertion.claim is AssertionKind.RECOVERS and assertion.bound > experiment.recover_within_seconds:
-        field = str(assertion.claim)
+    elif assertion.kind is AssertionKind.RECOVERS and assertion.threshold > experiment.recover_within_seconds:
+        field = str(assertion.kind)
         expected = f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}"
-        actual = f"{assertion.bound:g}"
+        actual = f"{assertion.threshold:g}"
     if actual:
         context.problems.add(context.origin, (*context.path, field), actual, FieldConflict(expected))

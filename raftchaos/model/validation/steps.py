@@ -51,7 +51,7 @@ def iter_step_branches(
         yield step, (variants := next(remaining)), when
         index += len(variants)
         if step.else_ is not None and when is not None:
-            yield step.else_, (variants := next(remaining)), replace(when, holds=False)
+            yield step.else_, (variants := next(remaining)), replace(when, expected_value=False)
             index += len(variants)
 
 
@@ -69,15 +69,17 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
     `context.path` is the path of the spec.
     """
     probes = [
-        StoredProbeSummary(probe.name, asked=1, found=1.0 if probe_type(probe.type).found_description else None)
+        StoredProbeSummary(probe.name, total=1, latest_value=1.0 if probe_type(probe.type).found_description else None)
         for probe in resolved.steady_state
     ]
     outcomes = [EarlierStep(step.name, "succeeded", 1) for step in resolved.steps]
     step_paths = [step_path for step_path, step in iter_spec_entries(spec, "steps") if step.get("when") is not None]
-    conditions = dict.fromkeys(step.when for step in resolved.steps if step.when and step.when.holds)
+    conditions = dict.fromkeys(step.when for step in resolved.steps if step.when and step.when.expected_value)
     for step_path, condition in zip(step_paths, conditions, strict=True):
         try:
-            evaluate_condition(condition.expression, spec.get("variables", {}), outcomes[: condition.of], probes)
+            evaluate_condition(
+                condition.expression, spec.get("variables", {}), outcomes[: condition.step_index], probes
+            )
         except ExpressionError as error:
             actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
             path = (*context.path, *step_path, "when")
@@ -147,7 +149,7 @@ def expand_nested_step(
 
 def embed_nested_step(name: str, step: ResolvedStep, disarm: tuple[str, ...], when: Condition | None) -> ResolvedStep:
     """Return a step of a nested experiment as it runs in place of the outer step `name`."""
-    return replace(step, name=f"{name}: {step.name}", disarm=disarm, when=when)
+    return replace(step, name=f"{name}: {step.name}", disarmed_safety_nets=disarm, when=when)
 
 
 def check_step_count(context: ValidationContext, count: int) -> None:

@@ -94,7 +94,7 @@ class AccessManager:
             Refused: If the peer was removed, its TLS mode differs from the cluster's, or this peer cannot sign.
             UsageError: If a host name cannot appear in a certificate.
         """
-        if body.directory in self.peer.state.access.revoked:
+        if body.directory in self.peer.state.access.revoked_directories:
             raise Refused(
                 f"the data directory of {body.name} belonged to a node that was removed",
                 hint="start the peer with an empty data directory (--data-dir)",

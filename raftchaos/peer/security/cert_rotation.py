@@ -73,7 +73,7 @@ class CertificateManager:
         self._received_chain = ""
         self._last_problem: str | None = None
         self._stale_keys_removed = False
-        identity.contexts.revoked = lambda directory: directory in peer.state.access.revoked
+        identity.contexts.is_revoked = lambda directory: directory in peer.state.access.revoked_directories
         peer.bus.register(CaKeyRequest, self._on_key_request)
         peer.bus.register(CaKeyResponse, self._on_key)
         peer.bus.register(CertificateRequest, self._on_certificate_request)
@@ -138,7 +138,7 @@ class CertificateManager:
         authority = self._identity.signer()
         if authority is not None and self._peer.log.status().leader_ready:
             certificate = certificate_to_pem(authority.certificate).decode()
-            await self._propose(TrustAuthority(authority.fingerprint, certificate, only=True))
+            await self._propose(TrustAuthority(authority.fingerprint, certificate, replaces_all=True))
 
     # ---- CA keys, which only voters receive, and only over Raft connections
 
@@ -202,7 +202,7 @@ class CertificateManager:
         if node is None or authority is None or self._identity.uses_external_ca:
             return
         try:
-            chain = self._identity.sign(authority, request.request, sender, node.directory, request.hosts)
+            chain = self._identity.sign(authority, request.request, sender, node.data_directory_id, request.hosts)
         except RaftchaosError as error:
             LOGGER.warning("cannot sign a certificate for %s: %s", sender, error)
             return
@@ -228,7 +228,10 @@ class CertificateManager:
         # A voter reports a CA only once it has the key, so a CA never signs while a single machine holds its key.
         trusts = sorted(fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys)
         issuer = self._identity.fingerprint
-        is_up_to_date = reported is not None and (list(reported.trusts), reported.issuer) == (trusts, issuer)
+        is_up_to_date = reported is not None and (list(reported.trusted_fingerprints), reported.issuer) == (
+            trusts,
+            issuer,
+        )
         if self._peer.node is not None and not is_up_to_date:
             await self._propose(ReportIdentity(name, self._peer.incarnation, trusts, issuer))
 
@@ -240,7 +243,7 @@ class CertificateManager:
         newest = list(access.authorities)[-1]
         reports = [access.identities.get(name) for name in state.nodes]
         if access.signer != newest:
-            trusted_by_all = all(report is not None and newest in report.trusts for report in reports)
+            trusted_by_all = all(report is not None and newest in report.trusted_fingerprints for report in reports)
             if trusted_by_all and self._identity.signer(newest) is not None:
                 await self._propose(SignWith(newest))
         elif all(report is not None and report.issuer == newest for report in reports):

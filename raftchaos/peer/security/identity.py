@@ -89,7 +89,7 @@ class PeerIdentity:
 
     # ---- Startup
 
-    def found_cluster(self, cluster: str) -> None:
+    def create_cluster_credentials(self, cluster: str) -> None:
         """Create the CA of a new cluster and this peer's certificate, unless the CA is external."""
         self.cluster = cluster
         if not self.uses_external_ca:
@@ -142,7 +142,9 @@ class PeerIdentity:
                 "turn its data into a secure cluster",
             )
         if not any(cluster_of(ca) == self.cluster for ca in trusted):
-            self.found_cluster(self.cluster)  # The peer has been made a new cluster of its own, which needs a new CA.
+            self.create_cluster_credentials(
+                self.cluster
+            )  # The peer has been made a new cluster of its own, which needs a new CA.
             return
         if certificate is not None:
             self._verify_own_certificate()

@@ -67,7 +67,7 @@ class WriteAuditRecorder:
 
     def __init__(self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool]) -> None:
         """Create a recorder. It does not read from the store while `has_lease` returns false."""
-        load = self._load = assignment.sends
+        load = self._load = assignment.load_parameters
         assert load.ledger is not None
         assert load.url is not None
         self._audit_spec = load.ledger
@@ -75,7 +75,7 @@ class WriteAuditRecorder:
         self._assignment = assignment
         self._audit_id = f"raftchaos-{secrets.token_hex(6)}"
         self._write_log = WriteLog()
-        self._sender_count = assignment.senders
+        self._sender_count = assignment.sender_count
         store_type = _STORE_TYPES[protocol_of(load.url)]
         self._write_store = store_type(load.url, load, self._audit_id, access)
         # Reads use their own connections.
@@ -90,7 +90,7 @@ class WriteAuditRecorder:
 
     def update(self, assignment: WriteAuditRequest) -> None:
         """Apply the latest assignment from the main process."""
-        self._sender_count = max(self._sender_count, assignment.senders)
+        self._sender_count = max(self._sender_count, assignment.sender_count)
         if assignment.is_due:
             self._verification_due.set()
 

@@ -214,7 +214,7 @@ class ProxyClient:
             async with self._lock, asyncio.timeout(timeout):
                 response, response_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
             if response.error is None:
-                return from_plain(response.answer, result_type), response_fds
+                return from_plain(response.result, result_type), response_fds
         except (OSError, TimeoutError, ValueError) as error:  # A ValueError means a malformed response.
             self.close()
             raise ProxyUnavailable(

@@ -28,9 +28,9 @@ class ControlRequest(ControlMessage, frozen=True):
 
     id: int
     """The request ID, which the response repeats."""
-    do: str
+    operation: str
     """The name of the operation."""
-    what: Any = None
+    argument: Any = None
     """The argument of the operation."""
 
 
@@ -40,7 +40,7 @@ class ControlResponse(ControlMessage, frozen=True):
     id: int
     error: str | None = None
     """The reason why the request was rejected, or None if it succeeded."""
-    answer: Any = None
+    result: Any = None
     """The result of the operation."""
 
 
@@ -55,9 +55,9 @@ class TrialExchange(ControlMessage, frozen=True):
     """The argument of `exchange`: an assignment of trials for the `explore` faults whose keys have this prefix."""
 
     key_prefix: str
-    deal: Assignment | None
+    assignment: Assignment | None
     """The new assignment, or None to keep the current one."""
-    at: BootTime
+    sent_at: BootTime
     """The time at which the main process sent this message. The assignment's lifetime starts then, not on receipt."""
 
 
@@ -74,13 +74,13 @@ class ProcessInfo(ControlMessage, frozen=True):
 
 
 class Telemetry(ControlMessage, frozen=True):
-    """The result of the operation `cells`: traffic statistics and log lines. Buckets and lines are sent only once."""
+    """The result of the operation `buckets`: traffic statistics and log lines. Buckets and lines are sent only once."""
 
-    cells: list[bytes]
+    buckets: list[bytes]
     """The encoded traffic buckets (the statistics of one second each), oldest first."""
-    dropped: int
+    dropped_buckets: int
     """The number of buckets that were dropped because they were not fetched in time."""
-    said: list[tuple[int, str]]
+    log_lines: list[tuple[int, str]]
     """The level and the text of each log line."""
     traffic: dict[str, Any]
     """The packed totals since the process started (`raftchaos.core.stats.traffic_totals`)."""

@@ -138,19 +138,19 @@ class ControlServer:
     async def _handle_request(
         self, channel: ControlChannel, request: ControlRequest, fds: list[int]
     ) -> tuple[ControlResponse, list[int]]:
-        if request.do == "hello" and request.what == "main":
+        if request.operation == "hello" and request.argument == "main":
             self._main_channels.add(channel)
             self._reset_orphan_timer()
         try:
-            if request.do not in self._handlers:
-                raise UsageError(f"{request.do!r} is not an operation of the proxy process")
-            handler, argument_type = self._handlers[request.do]
-            result, response_fds = await handler(from_plain(request.what, argument_type), fds)
-            return ControlResponse(request.id, answer=result), response_fds
+            if request.operation not in self._handlers:
+                raise UsageError(f"{request.operation!r} is not an operation of the proxy process")
+            handler, argument_type = self._handlers[request.operation]
+            result, response_fds = await handler(from_plain(request.argument, argument_type), fds)
+            return ControlResponse(request.id, result=result), response_fds
         except (RaftchaosError, ValidationError) as error:
             return ControlResponse(request.id, str(error)), []
         except Exception:  # A bug fails this request, but must not stop the relayed traffic.
-            log.exception("the request %r failed", request.do)
+            log.exception("the request %r failed", request.operation)
             return ControlResponse(request.id, "the request failed; see the proxy's log for details"), []
         finally:
             close_all(fds)
@@ -204,14 +204,14 @@ class ControlServer:
         return self._data_plane.fault_table.effects(), []
 
     async def _do_active(self, what: None, fds: list[int]) -> HandlerResult:
-        return self._data_plane.fault_table.active_keys(), []
+        return self._data_plane.fault_table.types_and_proxies(), []
 
     async def _do_forget(self, what: str, fds: list[int]) -> HandlerResult:
         self._data_plane.fault_table.forget(what)
         return None, []
 
     async def _do_exchange(self, what: TrialExchange, fds: list[int]) -> HandlerResult:
-        return self._data_plane.exchange(what.key_prefix, what.deal, what.at), []
+        return self._data_plane.exchange(what.key_prefix, what.assignment, what.sent_at), []
 
     async def _do_cells(self, what: None, fds: list[int]) -> HandlerResult:
         return Telemetry(

@@ -280,9 +280,9 @@ class ProxySupervisor:
                 if self._desired_faults or self._current_effects:
                     self._current_effects = await self._client.effects()
                 telemetry = await self._client.telemetry()
-                self._store_buckets(telemetry.cells, telemetry.dropped)
+                self._store_buckets(telemetry.buckets, telemetry.dropped_buckets)
                 self.traffic = TrafficTotals.from_builtins(telemetry.traffic)
-                for level, text in telemetry.said:
+                for level, text in telemetry.log_lines:
                     log.log(level, "%s", text, extra={"component": "proxy"})
                 cpu_ticks = child.cpu_ticks()
                 answered_at = self._clock.boot()
@@ -428,7 +428,7 @@ class ProxySupervisor:
             ProxyUnavailable: The proxy process does not respond.
         """
         existing = self._desired_faults.get(wanted.key)
-        spec = structs.replace(wanted, began=(existing or wanted).began or self._clock.boot())
+        spec = structs.replace(wanted, first_injected_at=(existing or wanted).first_injected_at or self._clock.boot())
         self.set_lease(wanted.lease_end, wanted.lease)
         client = self._require_client()
         if wanted.lease_end < self._lease_ends[wanted.lease]:
@@ -490,7 +490,7 @@ class ProxySupervisor:
             for key in {**self._lost_process_effects, **self._current_effects}
         }
 
-    async def active_keys(self) -> dict[str, tuple[str, str]]:
+    async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and proxy of each active fault, as the process reports them. Raises ProxyUnavailable."""
         return await self._coalesce("active", self._require_client().active)
 

@@ -64,9 +64,9 @@ class CloseMode(Enum):
 
     CLOSE = "after what waits, it is closed"
     """Send the queued data, and then close the connection."""
-    BREAK = "after what waits, it is reset"
+    FLUSH_AND_RESET = "after what waits, it is reset"
     """Send the queued data, and then reset the connection."""
-    HANG_UP = "it is closed at once; what waits is lost"
+    DISCARD_AND_CLOSE = "it is closed at once; what waits is lost"
     """Discard the queued data, and close the connection immediately."""
     RESET = "it is reset at both ends at once; what waits is lost"
     """Discard the queued data, and reset both sockets immediately."""

@@ -139,7 +139,7 @@ class Engine:
         self._advance(now, out)
         return out
 
-    def on_error(self, direction: int, now: float, close_mode: CloseMode = CloseMode.BREAK) -> list[Command]:
+    def on_error(self, direction: int, now: float, close_mode: CloseMode = CloseMode.FLUSH_AND_RESET) -> list[Command]:
         """Handle a broken connection at the source of `direction`.
 
         If the client's side broke, both sockets are reset at once. If the service's side broke, the client first
@@ -158,7 +158,7 @@ class Engine:
         self._end_opaque_exchange()
         self._pipeline.input_ended[UPSTREAM] = True
         if not self._http_filter.on_server_close(close_mode, now, out):
-            self._pipeline.resets_client = close_mode is CloseMode.BREAK
+            self._pipeline.resets_client = close_mode is CloseMode.FLUSH_AND_RESET
             self._pipeline.input_ended[DOWNSTREAM] = True
         self._advance(now, out)
         return out
@@ -394,10 +394,10 @@ class Engine:
         pipeline = self._pipeline
         if close_mode is CloseMode.RESET:
             self._finish(Reset(), out)
-        elif close_mode is CloseMode.HANG_UP:
+        elif close_mode is CloseMode.DISCARD_AND_CLOSE:
             self._finish(Close(), out)
         elif not all(pipeline.input_ended):
-            pipeline.resets_client = close_mode is CloseMode.BREAK
+            pipeline.resets_client = close_mode is CloseMode.FLUSH_AND_RESET
             pipeline.input_ended = [True, True]
             self._http_filter.closing = True
 

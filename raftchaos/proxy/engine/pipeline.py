@@ -221,8 +221,8 @@ class Pipeline:
                 return
             stage.saw_eof = True
             if stage.queue.chunks:
-                stage.toxic.on_end_queued(direction, stage.queue)
-            at = stage.toxic.end_due_at(direction, at)
+                stage.toxic.on_eof_queued(direction, stage.queue)
+            at = stage.toxic.eof_due_at(direction, at)
             if at > now or stage.queue.chunks:
                 stage.queue.push(at, _EOF_CHUNK)
                 return

@@ -98,7 +98,7 @@ class EffectCounters:
         """Add `amount` to a counter."""
         self._counts[name] += amount
 
-    def touch(self, name: str, amount: float = 1) -> None:
+    def add_affected(self, name: str, amount: float = 1) -> None:
         """Add `amount` to a counter and to `touched`. Use this for traffic that the fault has affected."""
         self._counts["touched"] += amount
         self._counts[name] += amount
@@ -195,7 +195,7 @@ class Toxic:
         """Return the reply to send in place of the service for a request in `protocol`, or None to forward it."""
         return None
 
-    def amend(self, request: Any) -> Any:
+    def override_state_query(self, request: Any) -> Any:
         """Override the answer to a status query, such as Redis' INFO, to match the errors that `refuse` returns.
 
         Return None to keep the server's real answer. Otherwise, return the data from which the protocol filter builds a
@@ -211,7 +211,7 @@ class Toxic:
         """
         return False
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         """Handle traffic that an HTTP toxic cannot affect.
 
         Such traffic is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a
@@ -234,11 +234,11 @@ class Toxic:
         """Return how many bytes the toxic may hold in this direction before reading pauses."""
         return limits.MAX_DELAYED_BYTES
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         """Return the time at which to forward the EOF of a shaped direction, given that the EOF arrived at `at`."""
         return at
 
-    def on_end_queued(self, direction: int, queue: DelayQueue) -> None:
+    def on_eof_queued(self, direction: int, queue: DelayQueue) -> None:
         """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
 
     def take_over_from(self, predecessor: Toxic) -> None:
@@ -263,7 +263,7 @@ class TrafficFault(ABC):
     """The event type under which the traffic statistics count the fault's actions."""
     event_counter: ClassVar[str] = "touched"
     """The effect counter that holds the number of events of `event_type`."""
-    spared_probes: Sequence[KubeletProbe] = ()
+    exempt_probes: Sequence[KubeletProbe] = ()
     """The kubelet probes that the fault must not affect."""
 
     def __init_subclass__(cls) -> None:
@@ -318,10 +318,10 @@ class TrafficFault(ABC):
         self._next_connection_number += 1
         self.effect.connections_seen += 1
         if not self.match.matches_connection(client.address, client.host):
-            self.count_unmatched()
+            self.skip_unmatched()
             return None
         if self.probability == 0:
-            self.count_passed()
+            self.skip_by_probability()
             return None
         return self.create_toxic(connection_number, client, now)
 
@@ -338,7 +338,7 @@ class TrafficFault(ABC):
             if not sampled:
                 self.effect.add("control")
                 return False
-        return self.is_hit(connection_number) or self.count_passed()
+        return self.is_selected_by_probability(connection_number) or self.skip_by_probability()
 
     def selects_request(
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
@@ -348,9 +348,9 @@ class TrafficFault(ABC):
         An unselected request is counted as `unmatched`, `control` or `passed`, respectively.
         """
         if not self.match.matches_request(exchange.head):
-            return self.count_unmatched()
+            return self.skip_unmatched()
         return self.samples_request(connection_number, client, exchange) and (
-            self.is_hit(connection_number, request_number) or self.count_passed()
+            self.is_selected_by_probability(connection_number, request_number) or self.skip_by_probability()
         )
 
     def samples_request(self, connection_number: int, client: ClientInfo, exchange: Exchange | Http2Stream) -> bool:
@@ -363,7 +363,7 @@ class TrafficFault(ABC):
             self.effect.add("control")
         return sampled
 
-    def count_passed(self) -> bool:
+    def skip_by_probability(self) -> bool:
         """Count a connection or request that `probability` did not select.
 
         The result is always False, meaning "not selected", so that a predicate can end with this call.
@@ -371,11 +371,11 @@ class TrafficFault(ABC):
         self.effect.add("passed")
         return False
 
-    def count_unmatched(self) -> bool:
-        """Count a connection or request that does not match. Like `count_passed`, this always returns False."""
+    def skip_unmatched(self) -> bool:
+        """Count a connection or request that does not match. Like `skip_by_probability`, this always returns False."""
         self.effect.add("unmatched")
         return False
 
-    def is_hit(self, *decision_id: int | str) -> bool:
+    def is_selected_by_probability(self, *decision_id: int | str) -> bool:
         """Return True with the fault's probability. The same decision ID always gives the same result."""
         return self.probability == 1 or (self.probability > 0 and draw(self.seed, *decision_id) < self.probability)

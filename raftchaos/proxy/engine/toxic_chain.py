@@ -66,7 +66,7 @@ class ToxicChain:
         """Initialize the chain for a new connection from an IP address, given the faults on the proxy."""
         self._client_address = address
         self.proxy_faults = list(faults)
-        if spared_probes := [probe for fault in self.proxy_faults for probe in fault.spared_probes]:
+        if spared_probes := [probe for fault in self.proxy_faults for probe in fault.exempt_probes]:
             self.kubelet_detector = KubeletDetector(spared_probes)
             self.silence_deadline = now + SILENCE_TIMEOUT_SECONDS
             self.is_real_client = False
@@ -93,7 +93,7 @@ class ToxicChain:
         This generator yields each detached toxic, because that toxic may want to close the connection. The update is
         complete only when the generator is exhausted.
         """
-        faults = [fault for fault in self.proxy_faults if self.is_real_client or not fault.spared_probes]
+        faults = [fault for fault in self.proxy_faults if self.is_real_client or not fault.exempt_probes]
         self.awaits_server_name = self._tracker.host is None and any(fault.match.hosts for fault in faults)
         if self.awaits_server_name:
             faults = [fault for fault in faults if not fault.match.hosts]
@@ -135,6 +135,6 @@ class ToxicChain:
         toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
         if toxic is not None:
             if tracker.non_http_counter and not tracker.unparsed_counter:
-                toxic.on_not_http(tracker.non_http_counter)
+                toxic.on_unsupported_traffic(tracker.non_http_counter)
             tracker.replay_protocol_notes(toxic)
         return toxic

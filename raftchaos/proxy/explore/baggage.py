@@ -17,7 +17,7 @@ from zlib import crc32
 from raftchaos.core.explore.messages import TrialToken
 from raftchaos.proxy.protocols.http1.parser import HeaderFields, RequestHead
 
-REWRITTEN: Final = (-1, b"")
+ALTERED_TOKEN: Final = (-1, b"")
 """The result of reading a token that is present but has been altered."""
 
 _LIST_HEADERS: Final = ("baggage", "tracestate", "correlation-context")
@@ -68,24 +68,24 @@ class TrialHeaderCodec:
     def read(self, head: RequestHead) -> tuple[int, bytes] | None:
         """Return a request's trial number, and the indexes of its faults separated by `-`.
 
-        Return None if the request has no token of this task, and `REWRITTEN` if its token has been altered.
+        Return None if the request has no token of this task, and `ALTERED_TOKEN` if its token has been altered.
         """
         values = self._values(head)
         if not values:
             return None
         text = b",".join(values)
         match = self._search_token(text)
-        if b"%" in text and (match is None or self._parse_token(match) is REWRITTEN):
+        if b"%" in text and (match is None or self._parse_token(match) is ALTERED_TOKEN):
             match = self._search_token(unquote_to_bytes(text))
         if match is None:
-            return REWRITTEN if b"RAFTCHAOS" in text else None
+            return ALTERED_TOKEN if b"RAFTCHAOS" in text else None
         return self._parse_token(match)
 
     def _parse_token(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
         tag, checksum, payload, number, fault_indexes = match.groups()
         if tag != self._tag:
-            return REWRITTEN if tag is None else None
-        return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else REWRITTEN
+            return ALTERED_TOKEN if tag is None else None
+        return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else ALTERED_TOKEN
 
     def encode_token(self, token: TrialToken) -> bytes:
         """Return the header member that carries a token."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.core.explore.messages import InjectionCounts
-from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, over_grpc, over_http
+from raftchaos.model.explore.candidate_faults import CandidateFault, decode_candidate, grpc_equivalent, http_equivalent
 from raftchaos.model.explore.findings import Candidate
 from raftchaos.model.faults.proxy.explore import BYTE_STREAM_TYPES, validate_candidate
 from raftchaos.model.faults.proxy_base import ProxyParameters
@@ -21,7 +21,7 @@ from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, Tim
 from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
 
 _HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
-"""The prefixes of the counters that `on_not_http` receives for variants of HTTP. Such traffic is not reset."""
+"""The prefixes of the counters that `on_unsupported_traffic` receives for variants of HTTP. Such traffic is not reset."""
 
 
 class CandidateEffect(EffectCounters, ExchangeObserver):
@@ -45,9 +45,9 @@ class CandidateEffect(EffectCounters, ExchangeObserver):
     def add(self, name: str, amount: float = 1) -> None:
         self._search_effect.add(name, amount)
 
-    def touch(self, name: str, amount: float = 1) -> None:
+    def add_affected(self, name: str, amount: float = 1) -> None:
         self._changed += bool(amount)
-        self._search_effect.touch(name, amount)
+        self._search_effect.add_affected(name, amount)
 
     def on_complete(self, status: int, seconds: float) -> None:
         self._answered += bool(status)
@@ -76,8 +76,8 @@ def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffec
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = over_http(fault, is_global=candidate.everybody)
-    grpc = over_grpc(fault)
+    http = http_equivalent(fault, is_global=candidate.everybody)
+    grpc = grpc_equivalent(fault)
     return RequestFaults(_build(http, seed), grpc and _build(grpc, seed), effect)
 
 
@@ -88,8 +88,8 @@ def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = over_http(fault, is_global=candidate.everybody)
-    grpc = None if candidate.type in BYTE_STREAM_TYPES else over_grpc(fault)
+    http = http_equivalent(fault, is_global=candidate.everybody)
+    grpc = None if candidate.type in BYTE_STREAM_TYPES else grpc_equivalent(fault)
     faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
     return [*faults, _ResetNonHttp(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
 
@@ -124,10 +124,10 @@ class _ResetNonHttpToxic(Toxic):
     def acts_on_bytes_only(self) -> bool:
         return False  # HTTP requests are not affected.
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if self.close_mode is None and not kind.startswith(_HTTP_RELATED_KINDS):
             self.close_mode = CloseMode.RESET
-            self._fault.effect.touch("connections")
+            self._fault.effect.add_affected("connections")
 
     def shapes(self, direction: int) -> bool:
         return direction == UPSTREAM

@@ -249,7 +249,7 @@ class SearchEntry(TrafficFault):
         oldest_open_trial = min(self.in_flight, default=MAX_INT64)
         return TrialReport(
             outcomes=tuple(outcomes),
-            unused=tuple(unused),
+            unused_trial_numbers=tuple(unused),
             endpoints=self._take_non_participants(),
             oldest_open_trial=oldest_open_trial,
         )
@@ -280,7 +280,7 @@ class SearchEntry(TrafficFault):
         request.observer = self.in_flight[token.number] = _ParticipantWatcher(
             self, token.number, now, bool(token.faults)
         )
-        self.effect.touch("participants")
+        self.effect.add_affected("participants")
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
         return _EntryToxic(self)

@@ -17,7 +17,7 @@ from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, TimedChunks, Toxic, TrafficFault
-from raftchaos.proxy.explore.baggage import REWRITTEN, TrialHeaderCodec
+from raftchaos.proxy.explore.baggage import ALTERED_TOKEN, TrialHeaderCodec
 from raftchaos.proxy.explore.candidates import RequestFaults
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import match_complete_response
@@ -93,7 +93,7 @@ class TrialInjector(TrafficFault):
             request.head = self._codec.remove_tokens(request.head)
         if token is None:
             return None
-        if token is REWRITTEN:
+        if token is ALTERED_TOKEN:
             self._rewritten += 1
             return None
         trial_number, fault_indexes = token
@@ -172,7 +172,7 @@ class _TrialInjectorToxic(Toxic):
         edits_direction = toxic.acts_on_responses if direction == DOWNSTREAM else toxic.acts_on_requests
         return toxic.edit(direction, exchange, now) if edits_direction else None
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if not self._is_other_protocol and kind != "skipped_http2":
             self._is_other_protocol = True
             self._injector.open_other_protocols += 1
@@ -190,13 +190,13 @@ class _TrialInjectorToxic(Toxic):
             self._sync_with_closing_toxic()
         return chunks
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         """Close a stalled connection when its client closes. A long search would otherwise accumulate thousands."""
         if direction == UPSTREAM and (self._closing_toxic is not None or self._held_until != NEVER):
-            self.close_mode = CloseMode.HANG_UP
+            self.close_mode = CloseMode.DISCARD_AND_CLOSE
         return at
 
-    def on_end_queued(self, direction: int, queue: DelayQueue) -> None:
+    def on_eof_queued(self, direction: int, queue: DelayQueue) -> None:
         """Add `Connection: close` to a delayed response if the upstream has meanwhile closed the connection as idle.
 
         Otherwise the client would send its next request before it sees the end of the connection, and that request
@@ -221,7 +221,7 @@ class _TrialInjectorToxic(Toxic):
             self._closing_toxic.on_wake(now)
         self._sync_with_closing_toxic()
         if self._held_until <= now:
-            self.close_mode = self.close_mode or CloseMode.HANG_UP
+            self.close_mode = self.close_mode or CloseMode.DISCARD_AND_CLOSE
 
     def _sync_with_closing_toxic(self) -> None:
         """Adopt the wake-up time and the close mode of the toxic that may close the connection."""

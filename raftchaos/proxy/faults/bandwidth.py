@@ -55,7 +55,7 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
             chunks.append((free_at, piece))
         self._link_free_at[direction] = free_at
         if free_at - at >= _MIN_COUNTED_DELAY_SECONDS:
-            fault.effect.touch("bytes", len(data))
+            fault.effect.add_affected("bytes", len(data))
         return chunks
 
 

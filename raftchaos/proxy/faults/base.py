@@ -70,12 +70,12 @@ HttpFaultT = TypeVar("HttpFaultT", bound="HttpFault")
 class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
     """The state of a `ConnectionFault` on one connection."""
 
-    __slots__ = ("fault", "position")
+    __slots__ = ("connection_number", "fault")
 
     def __init__(self, fault: ConnectionFaultT, connection_number: int) -> None:
         super().__init__()
         self.fault = fault
-        self.position = connection_number
+        self.connection_number = connection_number
         """The connection number, counted from 0 since the fault was injected."""
 
 
@@ -136,7 +136,7 @@ def reason_phrase(status: int) -> str:
 class HttpToxic(Toxic, Generic[HttpFaultT]):
     """The state of an `HttpFault` on one connection."""
 
-    __slots__ = ("_position", "_request_number", "client", "fault")
+    __slots__ = ("_connection_number", "_request_number", "client", "fault")
 
     acts_on_requests: ClassVar[bool] = True
 
@@ -144,21 +144,21 @@ class HttpToxic(Toxic, Generic[HttpFaultT]):
         super().__init__()
         self.fault = fault
         self.client = client
-        self._position = connection_number
+        self._connection_number = connection_number
         self._request_number = -1
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         self.fault.effect.add(kind, count)
 
     @property
-    def request_position(self) -> tuple[int, int]:
+    def request_id(self) -> tuple[int, int]:
         """The connection number, and the number of the last request that `selects` has seen on the connection."""
-        return self._position, self._request_number
+        return self._connection_number, self._request_number
 
     def selects(self, exchange: Exchange) -> bool:
         """Return whether the fault affects this request. Call this exactly once for each request."""
         self._request_number += 1
-        return self.fault.selects_request(self._position, self._request_number, self.client, exchange)
+        return self.fault.selects_request(self._connection_number, self._request_number, self.client, exchange)
 
 
 class EditSpec(NamedTuple):
@@ -193,7 +193,7 @@ class SpecifiedEdit(Edit):
         self._original_prefix = b""
         self._bytes_left = sys.maxsize if spec.keep_bytes is None else spec.keep_bytes
         self._events = EventCountdown(spec.keep_events or 0)
-        self._corruptor = ByteCorruptor(spec.corrupt_rate or 0, "bitFlips", toxic.fault.seed, *toxic.request_position)
+        self._corruptor = ByteCorruptor(spec.corrupt_rate or 0, "bitFlips", toxic.fault.seed, *toxic.request_id)
         self._corruptor.corrupt_next_byte()
 
     def edit_head(self, head: MutableHead) -> None:
@@ -217,7 +217,7 @@ class SpecifiedEdit(Edit):
         if self._counter == "responses" and (self.reads_body or self._has_changed):
             self._toxic.fault.add_name_header(head)
         if not self.reads_body and not self._has_changed:
-            self._toxic.fault.count_passed()
+            self._toxic.fault.skip_by_probability()
 
     def body_prefix(self) -> bytes:
         return self._truncate_and_corrupt(self._spec.body or b"")
@@ -233,7 +233,7 @@ class SpecifiedEdit(Edit):
     def on_body_end(self) -> None:
         self._record_change(self._original_prefix != (self._spec.body or b""))
         if self.reads_body and not self._has_changed:
-            self._toxic.fault.count_passed()
+            self._toxic.fault.skip_by_probability()
 
     def _truncate_and_corrupt(self, data: bytes) -> bytes:
         """Return the part of a piece of the body to deliver, corrupted if the spec asks for that."""
@@ -253,7 +253,7 @@ class SpecifiedEdit(Edit):
     def _record_change(self, differs: bool = True) -> None:
         if differs and not self._has_changed:
             self._has_changed = True
-            self._toxic.fault.effect.touch(self._counter)
+            self._toxic.fault.effect.add_affected(self._counter)
 
 
 class HttpEditFault(HttpFault):
@@ -282,7 +282,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
         if direction != fault.direction:
             return None
         if response is not None and not (fault.match.matches_response(response.status) and fault.applies_to(response)):
-            fault.count_unmatched()
+            fault.skip_unmatched()
             return None
         if not self.selects(exchange):
             return None
@@ -308,16 +308,16 @@ class ResponseEditToxic(HttpEditToxic):
 class RefusingToxic(Toxic):
     """Refuses the selected requests of one connection."""
 
-    __slots__ = ("_fault", "_position", "_request_number", "protocol")
+    __slots__ = ("_connection_number", "_fault", "_request_number", "protocol")
 
     def __init__(self, fault: RefusingFault, connection_number: int) -> None:
         super().__init__()
         self._fault = fault
-        self._position = connection_number
+        self._connection_number = connection_number
         self._request_number = -1
         self.protocol = fault.protocol
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if kind != f"skipped_{self.protocol}":
             self._fault.effect.add(kind, count)
 
@@ -326,15 +326,15 @@ class RefusingToxic(Toxic):
         if (reply := fault.error_reply(request)) is None:
             return None
         self._request_number += 1
-        if not fault.is_hit(self._position, self._request_number):
-            fault.count_passed()
+        if not fault.is_selected_by_probability(self._connection_number, self._request_number):
+            fault.skip_by_probability()
             return None
-        fault.effect.touch(fault.counter_name(request))
+        fault.effect.add_affected(fault.counter_name(request))
         return reply
 
-    def amend(self, request: Any) -> Any:
+    def override_state_query(self, request: Any) -> Any:
         # A server that refuses only a random share of the requests has no state that it could report.
-        return self._fault.amend(request) if self._fault.probability == 1 else None
+        return self._fault.override_state_query(request) if self._fault.probability == 1 else None
 
 
 class RefusingFault(TrafficFault):
@@ -351,7 +351,7 @@ class RefusingFault(TrafficFault):
     def counter_name(self, request: Any) -> str:
         """Return the name of the effect counter under which a refusal of this request is counted."""
 
-    def amend(self, request: Any) -> Any:
+    def override_state_query(self, request: Any) -> Any:
         """Return the data that makes a query about the server's state report the imitated state; see `Toxic.amend`."""
         return None
 
@@ -393,7 +393,7 @@ class StatementFault(RefusingFault):
         else:
             is_selected = write is not None or include_reads
         if not is_selected:
-            self.count_unmatched()
+            self.skip_unmatched()
             return None
         if write is None:
             return parts[0].split()[0].upper()

@@ -40,7 +40,7 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
         self.fault.effect.add("bytes", len(data))
         return [(NEVER, data)]
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         if direction not in self.fault.directions:
             return at
         self._count_connection()
@@ -50,18 +50,18 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
         self.wake_at = NEVER
         self._count_connection()
         self.fault.effect.add("closed")
-        self.close_mode = CloseMode.HANG_UP
+        self.close_mode = CloseMode.DISCARD_AND_CLOSE
 
     def on_revert(self, now: float) -> None:
         if self.fault.closes_on_revert:
             self._count_connection()
             self.fault.effect.add("closed")
-            self.close_mode = CloseMode.HANG_UP
+            self.close_mode = CloseMode.DISCARD_AND_CLOSE
 
     def _count_connection(self) -> None:
         if not self._is_counted:
             self._is_counted = True
-            self.fault.effect.touch("connections")
+            self.fault.effect.add_affected("connections")
 
 
 class DroppingBlackholeToxic(BlackholeToxic):
@@ -75,7 +75,7 @@ class DroppingBlackholeToxic(BlackholeToxic):
             self.wake_at = at + self.fault.close_after_seconds
         return []
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         self.wake_at = NEVER
         return at
 

@@ -35,7 +35,7 @@ class ConnectionLimit(ConnectionFault):
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionLimitToxic:
         toxic = ConnectionLimitToxic(self, connection_number)
         if client.is_new and self.open_connections >= self._max_connections:
-            self.effect.touch("connections")
+            self.effect.add_affected("connections")
             toxic.close_mode = CloseMode.RESET
         else:
             self.open_connections += 1

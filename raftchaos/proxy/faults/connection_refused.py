@@ -39,13 +39,13 @@ class ConnectionRefused(ConnectionFault):
         self.refuses_all = self.probability == 1 and self.sample is None and parameters.match is None
         """Whether the fault applies to all connections, in which case the listener refuses them and no toxic is needed.
         """
-        self.may_close_port = parameters.unseen
+        self.may_close_port = parameters.close_immediately
         """Whether the port may be closed: after the first reset, or at once with the internal parameter `unseen`."""
 
     def record_resets(self, count: int) -> None:
         """Record that `count` connections were reset."""
         self.may_close_port = True
-        self.effect.touch("connections", count)
+        self.effect.add_affected("connections", count)
 
     def affect_connection(
         self, connection_number: int, client: ClientInfo, now: float

@@ -33,14 +33,14 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
         self._burst_count += 1
         fault = self.fault
         if fault.mode == "truncation":
-            if len(data) < 2 or draw(fault.seed, self.position, "burst", self._burst_count) >= fault.rate:
+            if len(data) < 2 or draw(fault.seed, self.connection_number, "burst", self._burst_count) >= fault.rate:
                 return [(at, data)]
             half = len(data) // 2
-            fault.effect.touch("bytes", len(data) - half)
+            fault.effect.add_affected("bytes", len(data) - half)
             return [(at, data[:half])]
         data, corrupted_bytes = self._corruptors[direction].apply(data)
         if corrupted_bytes:
-            fault.effect.touch("bytes", corrupted_bytes)
+            fault.effect.add_affected("bytes", corrupted_bytes)
         return [(at, data)]
 
 

@@ -106,7 +106,7 @@ class Explore(TrafficFault):
         report = TrialReport() if self._entry is None else self._entry.exchange(assignment, now, sent_at)
         proxies = () if self._injector is None else (self._injector.take_observation(),)
         injected = tuple(filter(None, map(CandidateEffect.take_counts, self._candidate_effects.values())))
-        return structs.replace(report, proxies=proxies, injected=injected, global_fault=previous_fault)
+        return structs.replace(report, proxies=proxies, injection_counts=injected, global_fault=previous_fault)
 
     def _set_global_fault(self, index: int | None, previous_index: int | None) -> None:
         candidates = () if self._exploration.look_only else self._exploration.candidates

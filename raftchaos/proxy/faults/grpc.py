@@ -42,12 +42,12 @@ class GrpcAction(StreamAction):
         delay = fault.draw_delay(*self._call_id, direction, message_index)
         if delay and message_index > self._last_counted_message[direction]:
             self._last_counted_message[direction] = message_index
-            fault.effect.touch("messages")
+            fault.effect.add_affected("messages")
             fault.effect.add_delay(delay)
         return now + delay
 
     def on_terminated(self) -> None:
-        self._toxic.fault.effect.touch("calls")
+        self._toxic.fault.effect.add_affected("calls")
 
 
 class GrpcToxic(Toxic):
@@ -64,14 +64,14 @@ class GrpcToxic(Toxic):
         self._client = client
         self._call_number = -1
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if kind != "skipped_http2":
             self.fault.effect.add(kind, count)
 
     def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
         fault = self.fault
         if not call.is_grpc:
-            fault.count_unmatched()
+            fault.skip_unmatched()
             return None
         if fault.action == "status" and not fresh:
             return None

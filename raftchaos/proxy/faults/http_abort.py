@@ -18,7 +18,7 @@ from raftchaos.proxy.protocols.http1.parser import ResponseHead, is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import Edit
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
-_CLOSE_MODES: Final = {"reset": CloseMode.BREAK, "close": CloseMode.CLOSE}
+_CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CLOSE}
 
 
 class StallToxic(ResponseEditToxic):
@@ -58,11 +58,11 @@ class StallToxic(ResponseEditToxic):
         if kept_bytes == len(data):
             return [(at, data)]
         self._is_stalled = True
-        self.fault.effect.touch("responses")
+        self.fault.effect.add_affected("responses")
         held_chunk = (NEVER, data[kept_bytes:])
         return [(at, data[:kept_bytes]), held_chunk] if kept_bytes > 0 else [held_chunk]
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         return NEVER if self._is_stalled else at
 
 

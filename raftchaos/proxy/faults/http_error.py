@@ -30,8 +30,8 @@ class HttpErrorToxic(HttpToxic["HttpError"]):
         if not self.selects(exchange):
             return None
         fault = self.fault
-        fault.effect.touch("requests")
-        response = fault.error_response(fault.draw_status(self._position, self._request_number), exchange.head)
+        fault.effect.add_affected("requests")
+        response = fault.error_response(fault.draw_status(self._connection_number, self._request_number), exchange.head)
         return FaultResponse(response, now + fault.delay_seconds if fault.delay_seconds else 0.0)
 
 
@@ -93,7 +93,7 @@ class HttpError(HttpFault):
         if self._pattern == "sequential":
             return (
                 self._advance_sequence(self._client_key.extract(client.address, connection_number, exchange.head) or "")
-                or self.count_passed()
+                or self.skip_by_probability()
             )
         return True
 

@@ -87,7 +87,7 @@ class KafkaErrorToxic(KafkaToxic):
         self._request_number = -1
         self._muted_until = 0.0
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if kind != "skipped_kafka":
             self._fault.effect.add(kind, count)
 
@@ -104,11 +104,11 @@ class KafkaErrorToxic(KafkaToxic):
         """Return whether the current request gets the error, and count it. `matched` is tested for truth."""
         fault = self._fault
         if not matched:
-            return fault.count_unmatched()
+            return fault.skip_unmatched()
         self._request_number += 1
-        if not fault.is_hit(self._connection_number, self._request_number):
-            return fault.count_passed()
-        fault.effect.touch("requests")
+        if not fault.is_selected_by_probability(self._connection_number, self._request_number):
+            return fault.skip_by_probability()
+        fault.effect.add_affected("requests")
         return True
 
     def change_request(self, request: RequestHeader, frame: bytes) -> RequestChange | None:

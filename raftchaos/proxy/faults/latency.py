@@ -57,7 +57,7 @@ class LatencyToxic(HttpToxic["Latency"]):
         # For each direction, the number of the current exchange and its delay.
         self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         pass  # Traffic that is not HTTP is delayed too, so nothing is skipped.
 
     def shapes(self, direction: int) -> bool:
@@ -65,7 +65,9 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if exchange is None:
-            delay = self.fault.constant_delay or self.fault.draw_delay(self._position, "burst", self._burst_count)
+            delay = self.fault.constant_delay or self.fault.draw_delay(
+                self._connection_number, "burst", self._burst_count
+            )
             self._burst_count += 1
             if delay:
                 self.fault.effect.add_delay(delay, "bursts")
@@ -103,10 +105,10 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
         """Draw the delay for one direction of an exchange, and record it in the effect counters."""
-        exchange.touched = True
+        exchange.is_affected = True
         fault = self.fault
         number = exchange.number
-        delay = fault.constant_delay or fault.draw_delay(self._position, direction, number)
+        delay = fault.constant_delay or fault.draw_delay(self._connection_number, direction, number)
         # An exchange that is delayed in both directions counts once. Exchanges are numbered in order, so it is enough
         # to remember the highest number.
         is_new_exchange = number > self._last_counted_exchange
@@ -138,7 +140,7 @@ class RequestLatencyToxic(LatencyToxic):
         # The decisions that have been made for exchanges that are still open, by exchange number.
         self._selected_by_exchange: dict[int, bool] = {}
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         self.fault.effect.add(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
@@ -161,7 +163,7 @@ class RequestLatencyToxic(LatencyToxic):
         match = self.fault.match
         response = exchange.response
         matches = not match.needs_response or (response is not None and match.matches_response(response.status))
-        return matches or self.fault.count_unmatched()
+        return matches or self.fault.skip_unmatched()
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if exchange is None or (self.fault.match.needs_response and exchange.response is None):

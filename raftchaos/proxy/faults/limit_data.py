@@ -37,7 +37,7 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
         self.fault.effect.add("bytes", len(allowed_data))
         if len(allowed_data) == bytes_left and not self._limit_reached:
             self._limit_reached = True
-            self.fault.effect.touch("connections")
+            self.fault.effect.add_affected("connections")
             self.cut_mode = CloseMode.CLOSE
         return [(at, allowed_data)] if allowed_data else []
 

@@ -34,8 +34,8 @@ class LimitTimeToxic(ConnectionToxic["LimitTime"]):
 
     def on_wake(self, now: float) -> None:
         self.wake_at = NEVER
-        self.fault.effect.touch("connections")
-        self.close_mode = CloseMode.HANG_UP
+        self.fault.effect.add_affected("connections")
+        self.close_mode = CloseMode.DISCARD_AND_CLOSE
 
 
 class LimitTime(ConnectionFault):

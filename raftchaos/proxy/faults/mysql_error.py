@@ -42,7 +42,7 @@ class MySqlError(StatementFault):
             return None if request else self._error_packet
         return self._error_packet if request and self.command_to_refuse(request) else None
 
-    def amend(self, request: str) -> bytes | None:
+    def override_state_query(self, request: str) -> bytes | None:
         """Replace a query for the variable `read_only` with one that reports it as enabled."""
         if self._imitates_replica and _SHOW_READ_ONLY.fullmatch(request):
             return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"

@@ -61,7 +61,7 @@ class PostgreSqlError(StatementFault):
             return None
         return encode_error_response("FATAL" if ends_session else "ERROR", code, message.format(command))
 
-    def amend(self, request: PostgresRequest) -> bytes | None:
+    def override_state_query(self, request: PostgresRequest) -> bytes | None:
         """Replace a query about the server's role with one that reports a replica.
 
         For an idle session, which has no statement, return b"on" to indicate that the server is a replica.

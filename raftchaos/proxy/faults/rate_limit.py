@@ -25,11 +25,11 @@ class RateLimitToxic(HttpToxic["RateLimit"]):
     def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
         if not self.selects(exchange):
             return None
-        wait_seconds = self.fault.take_token(self.client, self.request_position[0], exchange, now)
+        wait_seconds = self.fault.take_token(self.client, self.request_id[0], exchange, now)
         if wait_seconds == 0:
-            self.fault.count_passed()
+            self.fault.skip_by_probability()
             return None
-        self.fault.effect.touch("requests")
+        self.fault.effect.add_affected("requests")
         retry_header = f"Retry-After: {math.ceil(wait_seconds)}"
         return FaultResponse(self.fault.encode_response(429, _BODY, exchange.head, retry_header))
 

@@ -130,13 +130,13 @@ class RedisError(RefusingFault):
                 if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS
                 else self._error_reply
             )
-        self.count_unmatched()
+        self.skip_unmatched()
         return None
 
     def counter_name(self, request: RedisCommand) -> str:
         return "commands"
 
-    def amend(self, request: RedisCommand) -> Callable[[bytes], bytes] | None:
+    def override_state_query(self, request: RedisCommand) -> Callable[[bytes], bytes] | None:
         """Return a function that rewrites the true reply to report the imitated state, or None.
 
         With a matcher, only some commands fail, so the server keeps reporting its true state.

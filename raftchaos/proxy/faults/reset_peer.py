@@ -30,7 +30,7 @@ class ResetToxic(ConnectionToxic["ResetPeer"]):
 
     def on_wake(self, now: float) -> None:
         self.wake_at = NEVER
-        self.fault.effect.touch("connections")
+        self.fault.effect.add_affected("connections")
         self.close_mode = CloseMode.RESET
 
 
@@ -55,7 +55,7 @@ class FirstByteResetToxic(ResetToxic):
             self.start_timer(at)
         return [(NEVER, data)]
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         if not self._timer_started:
             self._timer_started = True
             self.start_timer(at)

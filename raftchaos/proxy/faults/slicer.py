@@ -38,14 +38,14 @@ class SlicerToxic(ConnectionToxic["Slicer"]):
         chunks: TimedChunks = []
         start = 0
         while start < len(data):
-            end = start + fault.draw_size(self.position, self._piece_count)
+            end = start + fault.draw_size(self.connection_number, self._piece_count)
             self._piece_count += 1
             send_at += fault.pause_seconds
             chunks.append((send_at, data[start:end]))
             start = end
         self._last_piece_at[direction] = send_at
         if len(chunks) > 1 or fault.pause_seconds > _NEGLIGIBLE_PAUSE_SECONDS:
-            fault.effect.touch("pieces", len(chunks))
+            fault.effect.add_affected("pieces", len(chunks))
         return chunks
 
 

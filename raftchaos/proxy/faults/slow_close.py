@@ -18,9 +18,9 @@ class SlowCloseToxic(ConnectionToxic["SlowClose"]):
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
 
-    def end_due_at(self, direction: int, at: float) -> float:
+    def eof_due_at(self, direction: int, at: float) -> float:
         if self.fault.delay_seconds:
-            self.fault.effect.touch("ends")
+            self.fault.effect.add_affected("ends")
         return at + self.fault.delay_seconds
 
 

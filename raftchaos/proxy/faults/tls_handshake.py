@@ -37,5 +37,5 @@ class TlsHandshake(ConnectionFault):
     def affect_connection(
         self, connection_number: int, client: ClientInfo, now: float
     ) -> ConnectionToxic[TlsHandshake]:
-        self.effect.touch("connections")
+        self.effect.add_affected("connections")
         return ConnectionToxic(self, connection_number)

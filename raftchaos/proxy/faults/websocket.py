@@ -38,21 +38,21 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self._delays = [0.0, 0.0]
         self._corruptors: list[ByteCorruptor | None] = [None, None]
 
-    def on_not_http(self, kind: str, count: int = 1) -> None:
+    def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if kind != "skipped_websock":
-            super().on_not_http(kind, count)
+            super().on_unsupported_traffic(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if direction != UPSTREAM:
             return None
         is_matching_upgrade = exchange.head.upgrade and self.fault.match.matches_request(exchange.head)
-        return DisableCompression() if is_matching_upgrade or self.fault.count_unmatched() else None
+        return DisableCompression() if is_matching_upgrade or self.fault.skip_unmatched() else None
 
     def on_upgrade(self, exchange: Exchange) -> None:
         fault = self.fault
         self._is_selected = fault.match.matches_request(exchange.head)
         if self._is_selected and fault.sample is not None:
-            self._is_selected = fault.sample.contains(self.client.address, self._position, exchange.head)
+            self._is_selected = fault.sample.contains(self.client.address, self._connection_number, exchange.head)
             if not self._is_selected:
                 fault.effect.add("control")
 
@@ -85,17 +85,19 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         has_no_effect = (fault.action == "delay" and not fault.delay_seconds) or (
             fault.action == "corrupt" and is_empty
         )
-        if has_no_effect or not fault.is_hit(self._position, direction, piece.message_index):
-            fault.count_passed()
+        if has_no_effect or not fault.is_selected_by_probability(
+            self._connection_number, direction, piece.message_index
+        ):
+            fault.skip_by_probability()
             return
         if fault.action == "drop" and piece.compressed:
             fault.effect.add("skipped_deflate")
             return
-        fault.effect.touch("messages")
+        fault.effect.add_affected("messages")
         self._affected_message[direction] = piece.message_index
         self._delays[direction] = fault.delay_seconds
         if fault.action == "corrupt":
-            decision_id = (self._position, direction, piece.message_index)
+            decision_id = (self._connection_number, direction, piece.message_index)
             self._corruptors[direction] = corruptor = ByteCorruptor(
                 fault.corrupt_rate, "bitFlips", fault.seed, *decision_id
             )
@@ -113,7 +115,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         """End the connection, and return a close frame for each direction that is not in the middle of a frame."""
         self.close_mode = CloseMode.CLOSE
         code = self.fault.close_code
-        mask = int(draw(self.fault.seed, self._position, "mask") * (1 << 32)).to_bytes(4, "big")
+        mask = int(draw(self.fault.seed, self._connection_number, "mask") * (1 << 32)).to_bytes(4, "big")
         frames = [(UPSTREAM, close_frame(code, mask)), (DOWNSTREAM, close_frame(code))]
         return [
             (frame_direction, frame)

@@ -59,7 +59,7 @@ def detect_protocol(
         None if the connection is opaque.
     """
     if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
-        stats.tls += 1
+        stats.end_to_end_tls += 1
         return SKIPPED_TLS, None
     if direction == UPSTREAM:
         is_http2 = data.startswith(_HTTP2_PREFACE_PREFIX)

@@ -133,7 +133,9 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     def injected_state(self, request: Any) -> Any:
         """Return the server state that a toxic wants reported in response to the request, or None for the real one."""
-        return next((state for toxic in self.toxics if (state := toxic.amend(request)) is not None), None)
+        return next(
+            (state for toxic in self.toxics if (state := toxic.override_state_query(request)) is not None), None
+        )
 
     @property
     def has_pending_work(self) -> bool:

@@ -145,7 +145,7 @@ class ClusterPortMap:
                     f"a {scope} address, but the upstream {upstream_host} does not; to allow this, give the "
                     f"upstream a {scope} address too"
                 )
-            elif port in self.spec.closed:
+            elif port in self.spec.forbidden_ports:
                 reason = "a port of this peer itself"
             else:
                 continue

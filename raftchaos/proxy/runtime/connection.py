@@ -234,7 +234,7 @@ class ProxyConnection:
         if silent_tls_client is None or self.engine.is_ended:
             return False
         self.client_sent_data = False
-        silent_tls_client.distrusted()
+        silent_tls_client.on_rejected()
         return True
 
     def _buffer_early_data(self, direction: int, data: bytes) -> None:

@@ -53,7 +53,7 @@ class DataPlane:
         self.proxies: dict[str, ProxyServer] = {}
         self.aggregator = TrafficAggregator()
         self.fault_table = FaultTable(
-            FAULTS, self._on_faults_changed, self.aggregator.traffic.injected, self._bind_to_proxy
+            FAULTS, self._on_faults_changed, self.aggregator.traffic.injected_delays, self._bind_to_proxy
         )
         self.buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
         """The encoded traffic buckets that the main process has not fetched yet, oldest first."""

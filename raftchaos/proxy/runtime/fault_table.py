@@ -134,7 +134,7 @@ class FaultTable:
         """Return the sorted keys of the active faults."""
         return sorted(self._active)
 
-    def active_keys(self) -> dict[str, tuple[str, str]]:
+    def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and the proxy of each fault by key, including pulses that are currently off."""
         return {key: (active.spec.fault, active.spec.proxy) for key, active in self._active.items()}
 
@@ -241,12 +241,12 @@ class FaultTable:
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays = self._delays
-        fault.spared_probes = spec.spares
+        fault.exempt_probes = spec.exempt_probes
         # The old fault ends after the new one has started, so that the new one receives the queued data.
         if previous is not None:
             previous.fault.on_replaced()
             self._active[_REPLACED_KEY] = self._active.pop(key)
-        self._active[key] = ActiveFault(spec, fault, pulse_schedule(fault.pulse, spec.began or now))
+        self._active[key] = ActiveFault(spec, fault, pulse_schedule(fault.pulse, spec.first_injected_at or now))
         self._update_next_expiry()
         try:
             self._on_change(spec.proxy)

@@ -87,11 +87,11 @@ class ProxyServer:
         self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
         host, port, https = parse_service(spec.upstream)
         self._service_address = host, port
-        self.upstream = None if spec.through else (host, port)
+        self.upstream = None if spec.is_transparent else (host, port)
         """The address to connect to, or None if the proxy is transparent or is a spare port without a server."""
         # A spare port of a cluster has a number. Its upstream is announced by a server, and so must be checked.
         self._check_addresses: AddressCheck | None = (
-            partial(cluster.check_addresses, host) if cluster and spec.number else None
+            partial(cluster.check_addresses, host) if cluster and spec.server_number else None
         )
         self.tls = UpstreamTls(spec.ca, spec.client_certificate) if https else None
         rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
@@ -119,7 +119,7 @@ class ProxyServer:
         self._starttls_termination = tls if spec.tls else None
         self._pinning_detector = PinningDetector() if spec.detects_pinning else None
         self._passthrough_tasks: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
-        self._reads_client_hello = bool(spec.calls_of or self._pinning_detector)
+        self._reads_client_hello = bool(spec.pod_port_group or self._pinning_detector)
         on_pending = self._accept_manually if self._reads_client_hello else None
         self._listener = ProxyListener(sock, self._create_protocol, None if spec.tls else tls, on_pending)
         self._handshake_overrides: dict[TlsHandshake, HandshakeOverride] = {}
@@ -134,7 +134,7 @@ class ProxyServer:
         A transparent proxy leaves its connections open, because its clients do not know that there is a proxy.
         """
         await self._listener.stop()
-        if not self.spec.through:
+        if not self.spec.is_transparent:
             for connection in list(self._connections):
                 connection.abort()
             for task in self._passthrough_tasks:
@@ -145,8 +145,8 @@ class ProxyServer:
 
     def _create_protocol(self, fingerprint: TlsClientKey | None = None) -> asyncio.Protocol:
         """Return the asyncio protocol for a newly accepted client."""
-        if self.cluster is not None and self.spec.number:
-            self.upstream = self.cluster.server_at(self.spec.number)
+        if self.cluster is not None and self.spec.server_number:
+            self.upstream = self.cluster.server_at(self.spec.server_number)
             if self.upstream is None:
                 return _ResetOnConnect()
         if self.stats.active >= limits.MAX_PROXY_CONNECTIONS:
@@ -210,7 +210,7 @@ class ProxyServer:
 
     def _on_certificate_rejected(self) -> None:
         """Count a client that has rejected the proxy's certificate."""
-        self.stats.distrusted += 1
+        self.stats.certificate_rejections += 1
         # The parts of a composite fault share their counters.
         for effect in {fault.effect for fault in self.faults}:
             effect.add("distrusted")
@@ -236,11 +236,15 @@ class ProxyServer:
         """Read the ClientHello, and hand the connection to the proxy of the service that it names."""
         hello = await peek_client_hello(accepted)
         candidates = [self]
-        if self.spec.calls_of:
-            candidates = [proxy for proxy in self._shared.proxies.values() if proxy.spec.calls_of == self.spec.calls_of]
+        if self.spec.pod_port_group:
+            candidates = [
+                proxy
+                for proxy in self._shared.proxies.values()
+                if proxy.spec.pod_port_group == self.spec.pod_port_group
+            ]
         if target := next((proxy for proxy in candidates if proxy._service_address[0].lower() == hello.host), None):
             await target._admit(accepted, address, (address, hello.fingerprint) if target._pinning_detector else None)
-        elif self.spec.calls_of:
+        elif self.spec.pod_port_group:
             for fault in self.faults:
                 fault.effect.add("unmatched")
             self._pass_through(accepted)
@@ -257,7 +261,7 @@ class ProxyServer:
             and not shows_bad_certificate
             and self._pinning_detector.should_pass_through(fingerprint, self.now(), bool(self.faults))
         ):
-            self.stats.unread += 1
+            self.stats.passed_through += 1
             self._count_passthrough(self.faults, 1)
             if task := self._pass_through(accepted):
                 self._passthrough_tasks.add(task)

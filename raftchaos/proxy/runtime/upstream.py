@@ -68,7 +68,7 @@ async def connect_transparently(
     Raises OSError or TimeoutError if that fails.
     """
     host, port, _ = parse_service(spec.upstream)
-    sock = await open_original_destination(client, port, outgoing=bool(spec.calls_of))
+    sock = await open_original_destination(client, port, outgoing=bool(spec.pod_port_group))
     try:
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))

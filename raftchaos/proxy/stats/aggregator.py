@@ -85,7 +85,7 @@ class TrafficAggregator:
                 _merge_outcomes(endpoints.setdefault(endpoint, defaultdict(int)), outcomes)
             for sampled, outcomes in counts.by_sample_membership.items():
                 _merge_outcomes(groups.setdefault(sampled, defaultdict(int)), outcomes)
-            for endpoint, count in counts.touched.items():
+            for endpoint, count in counts.affected_by_endpoint.items():
                 self._update_affected_totals(endpoint, count, at)
             operations += (
                 Operation(name, operation_name, *_summarize(outcomes))
@@ -140,12 +140,12 @@ class TrafficAggregator:
 
     def _update_totals(self, bucket: TrafficBucket) -> None:
         traffic = self.traffic
-        traffic.oldest = bucket.waiting.oldest
+        traffic.oldest_pending_seconds = bucket.waiting.oldest_age_seconds
         for protocol, (count, _) in bucket.counts.get("protocol", {}).items():
             traffic.protocols[protocol] = traffic.protocols.get(protocol, 0) + count
         traffic.rate_limited += bucket.counts.get("type", {}).get(RATE_LIMITED, (0, 0))[0]
         if ALL_ENDPOINTS in bucket.latencies:
-            traffic.observed.merge(bucket.latencies[ALL_ENDPOINTS])
+            traffic.request_latencies.merge(bucket.latencies[ALL_ENDPOINTS])
 
     def _update_affected_totals(self, endpoint: str, count: int, at: int) -> None:
         """Add to the total of affected requests for an endpoint.
@@ -153,7 +153,7 @@ class TrafficAggregator:
         If all entries are taken, a new endpoint evicts one that has been idle for long enough, or else counts as
         `OTHER`.
         """
-        affected = self.traffic.affected
+        affected = self.traffic.affected_by_endpoint
         last_affected_at = self._last_affected_at
         if endpoint not in last_affected_at and len(last_affected_at) >= limits.MAX_ENDPOINT_SERIES:
             longest_idle = min(last_affected_at, key=last_affected_at.__getitem__)

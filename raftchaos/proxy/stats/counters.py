@@ -71,7 +71,7 @@ class SecondCounters:
         """The number of HTTP/2 requests, and the number of those that failed."""
         self.upgrades: dict[str, int] = {}
         """The number of connections that turned out to be HTTP/2 or became WebSockets, by protocol."""
-        self.touched: defaultdict[str, int] = defaultdict(int)
+        self.affected_by_endpoint: defaultdict[str, int] = defaultdict(int)
         """The number of requests that a fault affected, by endpoint."""
         self.samples: list[dict[str, Any]] = []
         """Example requests: the first one for each target."""
@@ -96,7 +96,7 @@ class SecondCounters:
         `line` is the method and the target as received, and `touched` says whether a fault affected the request.
         """
         if touched:
-            self.touched[_endpoint_of_line(line)] += 1
+            self.affected_by_endpoint[_endpoint_of_line(line)] += 1
         outcomes = self._by_target.get(line)
         if outcomes is None:
             outcomes = self._register_target(line, _head_from_line(line), status, seconds)
@@ -106,7 +106,7 @@ class SecondCounters:
         outcomes[status * STATUS_STRIDE + bucket] += 1
 
     def record_opaque_exchange(self, protocol: str, seconds: float, *, failed: bool) -> None:
-        """Record a response in the opaque protocol `tcp` or `tls`. `failed` means that it reports an outage."""
+        """Record a response in the opaque protocol `tcp` or `end_to_end_tls`. `failed` means that it reports an outage."""
         bucket = (
             ceil(log(seconds) * INDEX_SCALE + _BUCKET_OFFSET) if 1e-6 < seconds < 1e6 else bucket_index(seconds * 1e3)
         )
@@ -153,9 +153,9 @@ class SecondCounters:
         """Record a connection that turned out to speak `http2` or `websocket`."""
         self.upgrades[protocol] = self.upgrades.get(protocol, 0) + 1
 
-    def record_touched(self, head: RequestHead) -> None:
+    def record_affected(self, head: RequestHead) -> None:
         """Record that a fault affected a request that is ending now."""
-        self.touched[endpoint_of(head.method, path_of(head))] += 1
+        self.affected_by_endpoint[endpoint_of(head.method, path_of(head))] += 1
 
     def _register_target(
         self, key: tuple[str, bytes] | bytes, head: RequestHead, status: int, seconds: float
@@ -211,13 +211,13 @@ class ProxyCounters:
         "active",
         "bytes_down",
         "bytes_up",
+        "certificate_rejections",
         "connections",
         "current_second",
-        "distrusted",
+        "end_to_end_tls",
+        "passed_through",
         "refused",
         "requests",
-        "tls",
-        "unread",
         "unsent_bytes",
         "upstream_errors",
     )
@@ -229,11 +229,11 @@ class ProxyCounters:
         self.active = 0
         self.refused = 0
         self.requests = 0
-        self.tls = 0
+        self.end_to_end_tls = 0
         """The number of connections with end-to-end TLS, whose requests the proxy cannot see."""
-        self.distrusted = 0
+        self.certificate_rejections = 0
         """The number of handshakes that a client aborted because it rejected the proxy's certificate."""
-        self.unread = 0
+        self.passed_through = 0
         """The number of connections relayed without decryption because their client rejects the certificate."""
         self.bytes_up = 0
         self.bytes_down = 0
@@ -254,7 +254,7 @@ class ProxyCounters:
             sent_up=self.bytes_up - unsent_up,
             sent_down=self.bytes_down - unsent_down,
             upstream_errors=self.upstream_errors,
-            tls=self.tls,
-            distrusted=self.distrusted,
-            unread=self.unread,
+            tls=self.end_to_end_tls,
+            distrusted=self.certificate_rejections,
+            unread=self.passed_through,
         )

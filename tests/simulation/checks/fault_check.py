@@ -120,7 +120,7 @@ class FaultCheck:
         if peer.keeper.has_lease():
             for run, local in peer.agent._runs.items():
                 if (
-                    local.phase in (LocalRunPhase.STARTING, LocalRunPhase.ON)
+                    local.phase in (LocalRunPhase.STARTING, LocalRunPhase.ACTIVE)
                     and local.lease_epoch == peer.keeper.lease.epoch
                 ):
                     yield run

@@ -64,11 +64,11 @@ class HistoryCheck:
     def unfinished(self, peer: PeerProcess) -> list[str]:
         """Accepted tasks that have not ended, as this peer knows."""
         state = peer.state.state
-        return [task for task in self.accepted if task not in state.finished]
+        return [task for task in self.accepted if task not in state.finished_tasks]
 
     def endings(self, peer: PeerProcess) -> dict[str, str]:
         """How the accepted tasks have ended."""
-        finished = peer.state.state.finished
+        finished = peer.state.state.finished_tasks
         return {task: str(decode_summary(finished[task]).status) for task in self.accepted if task in finished}
 
     def _answered(self, index: int) -> None:

@@ -59,7 +59,7 @@ class StateCheck:
         self.state = peer.state.state
         for problem in check(peer.state.state):
             self._world.violated("STATE", f"after entry {entry.index}: {problem}")
-        for defect in peer.state.defects:
+        for defect in peer.state.internal_errors:
             self._world.violated("DEFECT", defect)
         try:
             command = c.decode(entry.command)
@@ -97,11 +97,11 @@ def _told(command: c.Command, result: dict[str, Any]) -> str:
     if isinstance(command, c.RegisterNode):
         fields = {"node": command.name, "incarnation": command.incarnation}
     if isinstance(command, c.FinishTask):
-        fields["judged"] = to_plain(command.judged)
+        fields["judged"] = to_plain(command.evaluation)
     if isinstance(command, c.WindDownTask):
         fields["reason"] = describe_explanation(fields.pop("explanation"))
-    if isinstance(command, c.JudgeStep):
-        fields["doubt"] = describe(command.doubt)
+    if isinstance(command, c.RecordStepEvaluation):
+        fields["doubt"] = describe(command.inconclusive_reason)
     shown = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
     return f"{command.kind} {shown[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

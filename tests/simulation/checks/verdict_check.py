@@ -34,11 +34,11 @@ class VerdictCheck:
                 self._begun.setdefault(name, world.now)
                 if task.status is TaskStatus.RUNNING:
                     self._faulty[name] = self._faulty.get(name, (world.now, 0.0))[0], world.now
-        for name in sorted(self._begun.keys() & state.finished.keys()):
+        for name in sorted(self._begun.keys() & state.finished_tasks.keys()):
             self._judge(name, self._begun.pop(name), self._faulty.pop(name, (0.0, 0.0)))
 
     def _judge(self, name: str, begun: float, faulty: tuple[float, float]) -> None:
-        ended, service = decode_summary(self._cluster.checks.state.state.finished[name]), self._cluster.service
+        ended, service = decode_summary(self._cluster.checks.state.state.finished_tasks[name]), self._cluster.service
         broke = ended.explanation.category is ReasonCategory.STEADY_STATE
         self.judged += ended.verdict is Verdict.PASSED or broke
         sick = service.longest(*faulty, well=False)

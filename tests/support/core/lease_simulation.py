@@ -222,7 +222,7 @@ class LeaseSimulation:
             self.note(self.lease.on_pong(seq, commit_index, self.clock(self.node)))
 
     def note(self, change: LeaseChange) -> None:
-        self.lapses += change.lapsed is not None
+        self.lapses += change.expired_epoch is not None
         if change.renewed:
             self.renewals += 1
             record = self.truth.nodes.get(NODE)

@@ -128,7 +128,7 @@ class StateMachineDriver:
         entry = CommittedEntry(len(self.log) + 1, self.term, request_id, self.now_ms, c.encode(command, caller))
         self.log.append(entry)
         result = self.machine.apply(entry)
-        assert not self.machine.defects, list(self.machine.defects)
+        assert not self.machine.internal_errors, list(self.machine.internal_errors)
         if self.check_all:
             assert check(self.state) == [], (command, check(self.state))
         return result
@@ -200,7 +200,7 @@ class StateMachineDriver:
 
     def result(self, task: str) -> FinishedTask:
         """Return the summary of a finished task."""
-        return decode_summary(self.state.finished[task])
+        return decode_summary(self.state.finished_tasks[task])
 
     # ---- time
 
@@ -217,7 +217,7 @@ class StateMachineDriver:
         """Send the leader one sample of each probe and assertion from the responsible nodes."""
         for task_id, task in self.state.tasks.items():
             for index, probe in enumerate(task.orchestration.steady_state):
-                for name in assigned_nodes(probe.asked_by, task, self.state.nodes):
+                for name in assigned_nodes(probe.source_nodes, task, self.state.nodes):
                     if self.nodes[name].up:
                         counts = self.answers.get(probe.name, PROBE_PASSED)
                         sample = ProbeSample(
@@ -229,8 +229,8 @@ class StateMachineDriver:
                             self.now_ms, self.state, name, [TaskSample(task_id, ProbeSource(index), sample)]
                         )
             for index, assertion in enumerate(task.orchestration.assertions):
-                if assertion.of in self.arriving and not self.now_ms % 1000:
-                    sample = ProbeSample(self.now_ms - 1000, (self.arriving[assertion.of],))
+                if assertion.subject in self.arriving and not self.now_ms % 1000:
+                    sample = ProbeSample(self.now_ms - 1000, (self.arriving[assertion.subject],))
                     self.services.on_samples(
                         self.now_ms, self.state, "n1", [TaskSample(task_id, AssertionSource(index), sample)]
                     )
@@ -250,7 +250,7 @@ class StateMachineDriver:
         """Send the leader one second of traffic from a node. If `at_ms` is 0, the current time is used."""
         counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
         sample = TaskSample(
-            task, source, ProbeSample(at_ms or self.now_ms, counts, waiting=waiting or PendingRequests())
+            task, source, ProbeSample(at_ms or self.now_ms, counts, pending_requests=waiting or PendingRequests())
         )
         self.services.on_samples(self.now_ms, self.state, node, [sample])
         return sample

@@ -85,7 +85,7 @@ class FakeDataPlane:
         """Return the counters of each fault."""
         return {run: dict(effect) for run, effect in self._effects.items()}
 
-    async def active_keys(self) -> dict[str, tuple[str, str]]:
+    async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the active faults."""
         return self.faults
 

@@ -53,7 +53,7 @@ class FakeMetricsSource:
     certificate_expiry: float = 1_800_000_000.0
     lease: NodeLease = field(default_factory=NodeLease)
     faults: list[ActiveFault] = field(default_factory=list)
-    fault_look: DriftReport = field(default_factory=DriftReport)
+    drift_report: DriftReport = field(default_factory=DriftReport)
     halts: list[HaltRecord] = field(default_factory=list)
     analytics: AnalystReport = field(default_factory=AnalystReport)
     traffic: TrafficTotals = field(default_factory=TrafficTotals)
@@ -71,7 +71,7 @@ class FakeMetricsSource:
         quorum = Quorum(("node-1", "node-2", "node-3"), ("node-1", "node-2"), True, 0)
         return ReplicaStatus("node-1", "leader", TERM, "node-1", 9, 8, 10, quorum, True, True)
 
-    def figures(self) -> ReplicaMetrics:
+    def replica_metrics(self) -> ReplicaMetrics:
         return ReplicaMetrics(7, 1, 0.3, {"node-2": True, "node-3": False})
 
     def replication_lag(self) -> Mapping[str, int]:
@@ -144,13 +144,15 @@ def large_cluster_source(nodes: int = 500, tasks: int = 1_000, running: int = 20
     template_node = state.nodes["node-1"]
     names = [f"node-{number}" for number in range(1, nodes + 1)]
     registered: dict[str, Node] = {name: replace(template_node, name=name) for name in names}
-    summaries = list(state.finished.values())
+    summaries = list(state.finished_tasks.values())
     finished_tasks = {
         f"old-{number}": bytes(bytearray(summaries[number % len(summaries)])) for number in range(tasks - running)
     }
     running_tasks = {f"running-{number}": _running_task(f"running-{number}", names) for number in range(running)}
     runs = {run.id: run for task in running_tasks.values() for run in _runs(task, names)}
-    source.machine.state = replace(state, nodes=registered, finished=finished_tasks, tasks=running_tasks, runs=runs)
+    source.machine.state = replace(
+        state, nodes=registered, finished_tasks=finished_tasks, tasks=running_tasks, runs=runs
+    )
     source.members_behind = dict.fromkeys(names[1:], 0)
     return source
 

@@ -287,7 +287,7 @@ class FakePeer:
 
     async def join(self, request: JoinBody) -> JoinAnswer:
         existing_node = self.machine.state.nodes.get(request.name)
-        if existing_node is not None and existing_node.directory != request.directory:
+        if existing_node is not None and existing_node.data_directory_id != request.directory:
             raise Conflict(f"the name {request.name} belongs to another data directory")
         members = {name: node.raft_address for name, node in self.machine.state.nodes.items()}
         return JoinAnswer(self.cluster, {**members, request.name: request.raft_address})
@@ -314,7 +314,7 @@ class FakePeer:
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
         record = ProxyRecord(
-            name, listen, upstream, ProxyStatistics(connections=4, bytes_up=100), *files[:1], cluster=cluster
+            name, listen, upstream, ProxyStatistics(connections=4, bytes_up=100), *files[:1], cluster_ports=cluster
         )
         if self.proxy_table.setdefault(name, record) != record:
             raise Conflict(f"the proxy {name} exists with other addresses")

@@ -88,7 +88,9 @@ def observed_report() -> TaskReport:
 
 def inconclusive_report() -> TaskReport:
     """Return a report in which the service's health is unknown because a probe could not run."""
-    return _report("no-answer", judged=Evaluation(unknown=ProbeCouldNotRun("checkout answers", "node-3", 1)))
+    return _report(
+        "no-answer", judged=Evaluation(inconclusive_reason=ProbeCouldNotRun("checkout answers", "node-3", 1))
+    )
 
 
 def report_without_records() -> TaskReport:
@@ -100,8 +102,8 @@ def report_without_records() -> TaskReport:
 def unhealthy_baseline_report() -> TaskReport:
     """Return a report in which the service was unhealthy before the first fault."""
     errors = TooManyErrors(WrongAnswers("checkout answers", 3, 3, STATUS_503), 0.05)
-    explanation = Explanation.of(ReasonCategory.NOT_WELL, errors)
-    aborted_task = replace(task("not-well"), started_ms=0, final=TaskStatus.ABORTED, explanation=explanation)
+    explanation = Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, errors)
+    aborted_task = replace(task("not-well"), started_ms=0, final_status=TaskStatus.ABORTED, explanation=explanation)
     ended_ms, summary = _finish_task(aborted_task, 30, Evaluation())
     local_record = _node_record("node-1", TaskWithRuns(aborted_task, ()), ended_ms, broke=False)
     return merge_report("node-1", local_record, FanoutResult({}, {}), summary, ended_ms)
@@ -160,17 +162,19 @@ def _report(
     broke: bool = False,
     probes: tuple[ResolvedProbe, ...] = STEADY_STATE,
     # The default is immutable, so it can be shared.
-    judged: Evaluation = Evaluation(recovered_ms=1400, clients=ClientRequestCount(6000, 0)),  # noqa: B008
+    judged: Evaluation = Evaluation(recovered_ms=1400, client_summary=ClientRequestCount(6000, 0)),  # noqa: B008
 ) -> TaskReport:
     finished_task = task(name, probes)
     last_step_seconds = 12 if broke else 30
     if broke:
         errors = TooManyErrors(FailedRequests("few requests fail", 1200, 144), 0.01)
         finished_task = replace(
-            finished_task, final=TaskStatus.ABORTED, explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors)
+            finished_task,
+            final_status=TaskStatus.ABORTED,
+            explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors),
         )
         judged = replace(
-            judged, clients=ClientRequestCount(4200, 126), broke_in=BreachLocation(1, START_MS + 34_700, 700)
+            judged, client_summary=ClientRequestCount(4200, 126), breach=BreachLocation(1, START_MS + 34_700, 700)
         )
     ended_ms, summary = _finish_task(finished_task, last_step_seconds, judged)
     record_request = TaskWithRuns(finished_task, _runs(finished_task, last_step_seconds))

@@ -43,7 +43,7 @@ def peer(
 def founder(folder: Path, name: str = "a", clock: FakeWallClock | None = None) -> PeerIdentity:
     """Return the identity of a peer that has created a new cluster."""
     identity = peer(folder, name, clock)
-    identity.found_cluster(CLUSTER)
+    identity.create_cluster_credentials(CLUSTER)
     return identity
 
 

@@ -130,7 +130,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
             found = await write_and_verify(replace(load, timeout_seconds=30), 40)
         assert found.findings is not None
         assert (found.findings.lost.count, found.findings.unconfirmed.count) == (0, found.failed)
-        assert found.findings.doubled.count == fault.touched - found.failed > 0
+        assert found.findings.duplicated.count == fault.touched - found.failed > 0
         with kafka_consumer(proxy, **{"check.crcs": True}) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("ledger", 0, 0)])
             assert [value[-2:] for value in consume_values(consumer, 7)] == [

@@ -65,7 +65,7 @@ class Searched:
             {spot for spot, _, doubt in cells if doubt == "errorText"},
             {one["proxy"]: one["passing"] for one in found.get("reach", [])},
             {name: one["callsWith"] for name, one in strains.items() if one["callsWith"] > 1.5},
-            {name for name, one in strains.items() if from_plain(one, LoadAmplification).piles_up},
+            {name for name, one in strains.items() if from_plain(one, LoadAmplification).may_exhaust_pools},
         )
 
 

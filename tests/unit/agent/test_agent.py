@@ -136,7 +136,7 @@ async def test_a_restarted_peer_injects_nothing_of_its_earlier_start(cluster: Ag
     again = await cluster.add("a", 2, register=False)
     again.lease.begin()
     await until(lambda: run in again.state.runs)
-    assert not again.executor.clean
+    assert not again.executor.has_reverted_leftovers
     assert again.run_of(run).status is ACTIVE
     journal = UndoJournal(again.folder)  # what the reaper does
     await until(journal.try_lock)
@@ -205,7 +205,7 @@ async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_the
     run = await cluster.task(retarget=True)
     await until(status_is(node, run, ACTIVE))
     with monkeypatch.context() as replaced:
-        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.REPLACED})
+        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.TARGET_REPLACED})
         replaced.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
         await until(status_is(node, run, INTERRUPTED))
         following = run._replace(attempt=2)
@@ -228,10 +228,10 @@ async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: AgentClu
     cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
     node.agent.wake()
     await until(status_is(node, run, RunStatus.REVERT_FAILED))
-    assert run in node.state.unreverted
+    assert run in node.state.unreverted_runs
     assert "does not answer" in node.agent.problems()[0]
     node.proxy.answers = True
-    await until(lambda: run not in node.state.unreverted)
+    await until(lambda: run not in node.state.unreverted_runs)
     assert node.agent.active_faults() == ()
     assert node.executor.unfinished_runs() == frozenset()
 
@@ -262,7 +262,7 @@ async def test_a_revert_that_hangs_is_told_as_one_that_fails(
     assert node.agent.problems() == (f"{run} could not be reverted: the revert is hanging",)
     assert tries == [str(run)]
     go_on.set()
-    await until(lambda: run not in node.state.unreverted)
+    await until(lambda: run not in node.state.unreverted_runs)
     assert node.executor.unfinished_runs() == frozenset()
 
 
@@ -279,7 +279,7 @@ async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluste
     first = await cluster.task(seconds=1.0)
     await until(status_is(node, first, ACTIVE))
     second = await cluster.task("u", seconds=1.0)
-    await until(lambda: node.run_of(second).asked_ms > 0)
+    await until(lambda: node.run_of(second).deferred_ms > 0)
     assert node.run_of(second).status is RunStatus.PLANNED
     await until(status_is(node, second, ACTIVE))
     assert node.run_of(first).status is RunStatus.SUCCEEDED

@@ -101,8 +101,8 @@ async def test_a_halt_by_a_role_of_another_release_stops_faults_and_no_peer(clus
     node = await cluster.add("a")
     for name, role in (("known", "operator"), ("unknown", "auditor")):
         node.mailbox.send("a", HaltMessage(name, "", "a", {**OPERATOR, "role": role}))
-    await until(lambda: {"known", "unknown"} <= node.state.halts.keys() or node.machine.incompatibility)
-    assert not node.machine.incompatibility
+    await until(lambda: {"known", "unknown"} <= node.state.halts.keys() or node.machine.incompatibility_reason)
+    assert not node.machine.incompatibility_reason
 
 
 async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: AgentCluster) -> None:

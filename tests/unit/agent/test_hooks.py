@@ -39,7 +39,7 @@ def test_a_hook_that_has_worked_is_not_called_again_while_the_log_cannot_say_so(
             hooks.on_result("t/start/0", None)
             assert not asked[-1]
             cluster.elect("c")
-            await until(lambda: peers["a"].state().tasks["t"].called, 30.0)
+            await until(lambda: peers["a"].state().tasks["t"].hook_calls, 30.0)
             for task in tasks:
                 task.cancel()
 

@@ -124,7 +124,7 @@ def test_a_removal_that_is_asked_for_again_spares_a_newcomer_of_the_same_name() 
         await until(lambda: members.nodes("b") == ["a", "b", "c"])
         members.cluster.elect("b")
         await removing
-        assert members.cluster.logs["b"].machine.state.nodes["c"].directory == "new-c"
+        assert members.cluster.logs["b"].machine.state.nodes["c"].data_directory_id == "new-c"
 
     play(scenario)
 

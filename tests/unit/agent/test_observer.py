@@ -45,7 +45,7 @@ from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 TRAFFIC = ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": 0.01})
-HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, asked_by=SourcePolicy.TARGETS)
+HEALTH = ResolvedProbe("health", "health", {}, {"above": 60.0}, source_nodes=SourcePolicy.TARGETS)
 
 
 def second(requests: int, failed: int = 0) -> bytes:
@@ -84,7 +84,7 @@ class Watching:
 
     def _listener(self, name: str, peer: LeasePeer) -> Callable[[str, SampleBatch], None]:
         def listen(sender: str, message: SampleBatch) -> None:
-            self.heard[name].extend(message.readings)
+            self.heard[name].extend(message.samples)
             peer.leader._on_samples(sender, message)
 
         return listen
@@ -232,7 +232,7 @@ def test_a_load_is_sent_by_the_nodes_that_it_names_and_seen_by_its_probes() -> N
         await watching.peers["a"].log.propose("t", encode(SubmitTask("t", wanted)))
         await until(lambda: watching.loads[-1], 1.0)
         (sent,) = watching.loads[-1].items()
-        assert (sent[0], sent[1].sends.requests_per_second) == ("t/1", 25.0), "the two share the rate"
+        assert (sent[0], sent[1].parameters.requests_per_second) == ("t/1", 25.0), "the two share the rate"
         counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
         watching.observer.on_load_bucket("t/1", TrafficBucket(1, counts=counts).encode())
         await until(lambda: len(watching.heard["a"]) == 2, 1.0)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.core.fsm.commands import ReplacePods, RunFinished, StartRun, SubmitTask
-from raftchaos.core.fsm.run_reasons import REPLACED
+from raftchaos.core.fsm.run_reasons import TARGET_REPLACED
 from raftchaos.core.planning.planner import plan
 from raftchaos.errors import Refused
 from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
@@ -43,7 +43,9 @@ async def end_runs(leader: LeasePeer, status: str, reason: str = "") -> None:
     await until(lambda: any(run.status is RunStatus.PLANNED for run in leader.state().runs.values()))
     for run in [run for run in leader.state().runs.values() if run.status is RunStatus.PLANNED]:
         node = leader.state().nodes[run.node]
-        await leader.this.write(StartRun(str(run.id), run.node, node.incarnation, node.directory, ["network:x"]))
+        await leader.this.write(
+            StartRun(str(run.id), run.node, node.incarnation, node.data_directory_id, ["network:x"])
+        )
         await leader.this.write(RunFinished(str(run.id), run.node, node.incarnation, status, reason))
 
 
@@ -67,7 +69,7 @@ async def both_pods_ended(
         old = replace(pod_step("one", "a", "b"), retarget=True)
         steps = [replace(old, name=name) for name in ("one", "two", "three")]
         await leader.this.write(SubmitTask("t", orchestration("parallel", *steps)))
-        await end_runs(leader, status, REPLACED if status == "interrupted" else "")
+        await end_runs(leader, status, TARGET_REPLACED if status == "interrupted" else "")
         yield cluster, leader
         for task in tasks:
             task.cancel()
@@ -80,9 +82,9 @@ async def scenario(starts: int) -> tuple[float, tuple[Pod, ...]]:
         began = leader.clock.boot()
         for number in range(starts):
             await asyncio.sleep(5)
-            assert not leader.state().tasks["t"].pods_ms
+            assert not leader.state().tasks["t"].pods_refreshed_after_ms
             kubernetes.running = (*kubernetes.running, Pod("shop", f"new-{number}", f"uid-{number}", "web", "b"))
-        await until(lambda: leader.state().tasks["t"].pods_ms > 0, seconds=90)
+        await until(lambda: leader.state().tasks["t"].pods_refreshed_after_ms > 0, seconds=90)
         return leader.clock.boot() - began, leader.state().tasks["t"].orchestration.steps[0].pods
 
 
@@ -110,7 +112,7 @@ def test_it_waits_only_once_for_pods_that_never_come() -> None:
         kubernetes.running = pod_step("new", "b").pods
         async with both_pods_ended(kubernetes, "succeeded") as (_, leader):
             began = leader.clock.boot()
-            await until(lambda: leader.state().tasks["t"].pods_ms > 0, seconds=90)
+            await until(lambda: leader.state().tasks["t"].pods_refreshed_after_ms > 0, seconds=90)
             assert 59 <= leader.clock.boot() - began < 63
             await end_runs(leader, "succeeded")
             await until(lambda: any(run.id.step == 2 for run in leader.state().runs.values()), seconds=90)

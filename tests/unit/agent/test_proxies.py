@@ -341,7 +341,7 @@ async def test_a_proxy_can_listen_and_relay_elsewhere(tmp_path: Path) -> None:
         ("127.0.0.1:0", UP, True),
         (f"[::]:{port}", UP, True),
     ):
-        assert await proxies.would_move("web", listen, upstream) is moves
+        assert await proxies.addresses_differ("web", listen, upstream) is moves
     same = await proxies.change("web", f"localhost:{port}", "127.0.0.1:10")
     assert (same.listen, same.upstream) == (first.listen, "127.0.0.1:10")
     with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -23,7 +23,7 @@ from raftchaos.agent.reconcile import (
     reconcile,
 )
 from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
-from raftchaos.core.fsm.run_reasons import MAY_HAVE_HAPPENED, TARGET_RECOVERED
+from raftchaos.core.fsm.run_reasons import ONE_SHOT_OUTCOME_UNKNOWN, TARGET_RECOVERED
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
@@ -87,9 +87,9 @@ GRANTED = run(RunStatus.GRANTED)
 ACTIVE = run(RunStatus.ACTIVE)
 CANCELLED = run(RunStatus.REVERTING, reason="cancelled")
 LOST = run(RunStatus.INTERRUPTED, reason="nodeFailed")
-ON = local(LocalRunPhase.ON, started_at=90.0)
-ONCE = local(LocalRunPhase.ON, started_at=90.0, irreversible=True)
-OFF = local(LocalRunPhase.OFF, status=RunStatus.SUCCEEDED, effects=EFFECT)
+ON = local(LocalRunPhase.ACTIVE, started_at=90.0)
+ONCE = local(LocalRunPhase.ACTIVE, started_at=90.0, irreversible=True)
+OFF = local(LocalRunPhase.REVERTED, status=RunStatus.SUCCEEDED, effects=EFFECT)
 INTERRUPTED = RunStatus.INTERRUPTED
 DONE = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
 
@@ -140,7 +140,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
     (
         "one that it may have done has failed, so that it is not attempted again",
         view(CANCELLED, reverted={str(RUN): ()}, one_shot_injected={str(RUN): False}),
-        [ReportFinished(RUN, RunStatus.FAILED, MAY_HAVE_HAPPENED)],
+        [ReportFinished(RUN, RunStatus.FAILED, ONE_SHOT_OUTCOME_UNKNOWN)],
     ),
     (
         "what cannot be switched on again has failed",
@@ -214,7 +214,7 @@ def test_decisions(seen: View, wanted: list[object]) -> None:
 
 def test_a_revert_that_works_at_last_is_told() -> None:
     seen = view(here=OFF)
-    seen = dataclasses.replace(seen, state=replace(seen.state, unreverted={RUN: run(RunStatus.REVERT_FAILED)}))
+    seen = dataclasses.replace(seen, state=replace(seen.state, unreverted_runs={RUN: run(RunStatus.REVERT_FAILED)}))
     assert list(reconcile(seen).actions) == [DONE]
 
 
@@ -259,7 +259,7 @@ def test_a_node_takes_one_place_of_an_offered_step(status: RunStatus, asks: bool
     offer = run(RunStatus.PLANNED, id=OFFER._replace(attempt=2), node=ANY_NODE, incarnation=0)
     mine = run(status, id=OFFER)
     types = frozenset({"latency"})
-    here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ON, started_at=99.0) if mine.live else None
+    here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ACTIVE, started_at=99.0) if mine.live else None
     seen = view(offer, mine, here=here, offered_at={offer.id: 0.0})
     assert (RequestRun(offer.id) in reconcile(seen).actions) is asks
 
@@ -308,15 +308,15 @@ def test_properties_of_every_decision(seen: View) -> None:
     here = seen.local_runs.get(RUN)
     touching = [action for action in decision.actions if isinstance(action, Start | Revert)]
     assert len(touching) <= 1
-    if not seen.replayed:
+    if not seen.log_replayed:
         assert all(isinstance(action, Revert) for action in decision.actions)
     for action in touching:
         if isinstance(action, Start):
             wanted = seen.state.runs[RUN]
             assert (wanted.status, wanted.node, wanted.incarnation) == (RunStatus.GRANTED, "a", 7)
             assert seen.has_lease
-            assert seen.clean
-            assert seen.ready
+            assert seen.earlier_faults_reverted
+            assert seen.executor_ready
             assert not seen.halted
             assert not seen.state.halted
             assert not seen.stopping
@@ -326,13 +326,13 @@ def test_properties_of_every_decision(seen: View) -> None:
             assert str(RUN) not in seen.unfinished
     if (
         here is not None
-        and here.phase is LocalRunPhase.ON
+        and here.phase is LocalRunPhase.ACTIVE
         and (not seen.has_lease or here.lease_epoch != seen.lease_epoch)
     ):
         assert any(isinstance(action, Revert) for action in touching)
     for action in decision.actions:
         if isinstance(action, ReportFinished) and here is None:
-            assert seen.clean
+            assert seen.earlier_faults_reverted
             assert str(RUN) not in seen.unfinished
         if isinstance(action, Forget | ReportFinished) and here is not None:
-            assert here.phase is LocalRunPhase.OFF or here.stuck
+            assert here.phase is LocalRunPhase.REVERTED or here.stuck

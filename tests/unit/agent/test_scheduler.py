@@ -51,7 +51,7 @@ def play(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], Looked], Awaita
             cluster.elect("a")
             await until(lambda: all(peer.registration.registered for peer in peers.values()))
             now_ms = int(peers["a"].clock.wall() * 1000)
-            wanted = Schedule("test", orchestration(), WHEN, next_ms=next_due_ms(WHEN, now_ms, "test"))
+            wanted = Schedule("test", orchestration(), WHEN, next_due_ms=next_due_ms(WHEN, now_ms, "test"))
             await peers["a"].this.write(SaveSchedule(wanted))
             await scenario(cluster, peers, looked)
             for task in tasks:
@@ -77,7 +77,7 @@ def test_each_time_starts_one_task() -> None:
 def test_a_leader_that_is_lost_while_it_starts_one_starts_no_second() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         looked.seconds = 3
-        due = peers["a"].state().schedules["test"].next_ms
+        due = peers["a"].state().schedules["test"].next_due_ms
         await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 1.5)
         cluster.isolate("a")
         cluster.elect("b")
@@ -98,7 +98,7 @@ def test_after_an_hour_without_a_majority_nothing_piles_up() -> None:
         cluster.elect("c")
         await until(lambda: _firings(peers["c"]))
         assert len(_firings(peers["c"])) == 1
-        assert peers["c"].state().schedules["test"].next_ms > peers["c"].clock.wall() * 1000
+        assert peers["c"].state().schedules["test"].next_due_ms > peers["c"].clock.wall() * 1000
 
     play(scenario)
 
@@ -109,7 +109,7 @@ def test_a_clock_that_was_ahead_for_a_minute_costs_no_time_of_a_schedule() -> No
         soon = int(peers["a"].clock.wall() + 240) * 1000
         random = ScheduleTiming(mean_seconds=600.0)
         for name, when in (("once", ScheduleTiming(at_ms=soon)), ("random", random)):
-            wanted = Schedule(name, orchestration(), when, next_ms=next_due_ms(when, soon - 240_000, name))
+            wanted = Schedule(name, orchestration(), when, next_due_ms=next_due_ms(when, soon - 240_000, name))
             await peers["a"].this.write(SaveSchedule(wanted))
         for seconds in (365 * 86_400.0, 0.0):
             for clock in clocks:
@@ -118,13 +118,13 @@ def test_a_clock_that_was_ahead_for_a_minute_costs_no_time_of_a_schedule() -> No
             await asyncio.sleep(70)
         looked.refuses = ""
         state = peers["b"].state()
-        assert {name: one.next_ms > soon + 10**9 for name, one in state.schedules.items()} == dict.fromkeys(
+        assert {name: one.next_due_ms > soon + 10**9 for name, one in state.schedules.items()} == dict.fromkeys(
             ("test", "once", "random"), False
         )
         await until(lambda: any(firing.task for firing in peers["b"].state().schedules["once"].firings), 400)
         assert peers["a"].clock.wall() * 1000 - soon < 10_000
         await asyncio.sleep(70)
-        assert peers["b"].state().schedules["once"].next_ms == 0
+        assert peers["b"].state().schedules["once"].next_due_ms == 0
 
     play(scenario)
 
@@ -147,10 +147,12 @@ def test_a_leader_that_does_not_know_a_time_zone_goes_on(caplog: pytest.LogCaptu
     """Another machine knew it, and took the schedule."""
 
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
-        strange = Schedule("a", orchestration(), ScheduleTiming("*/5 * * * *", time_zone="Europe/New_Town"), next_ms=1)
+        strange = Schedule(
+            "a", orchestration(), ScheduleTiming("*/5 * * * *", time_zone="Europe/New_Town"), next_due_ms=1
+        )
         await peers["a"].this.write(SaveSchedule(strange))
         await until(lambda: _firings(peers["a"]), 400)
-        assert peers["a"].state().schedules["a"].next_ms == 1, "another leader may know it"
+        assert peers["a"].state().schedules["a"].next_due_ms == 1, "another leader may know it"
 
     play(scenario)
     assert len([record for record in caplog.records if "New_Town" in record.message]) == 1
@@ -168,7 +170,7 @@ def test_why_it_could_not_start_is_told() -> None:
 def test_an_api_server_that_is_away_for_a_minute_costs_no_time_of_a_schedule() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], looked: Looked) -> None:
         looked.silent = True
-        due = peers["a"].state().schedules["test"].next_ms
+        due = peers["a"].state().schedules["test"].next_due_ms
         await asyncio.sleep(due / 1000 - peers["a"].clock.wall() + 60)
         looked.silent = False
         await until(lambda: _firings(peers["a"]), 5)

@@ -96,7 +96,7 @@ def test_the_health_of_errors_is_the_share_of_requests_not_of_minutes() -> None:
 def test_what_a_fault_explains_is_expected() -> None:
     analytics = recorded(60)
     engine = AdvancedAnalyticsEngine(analytics, node="node-1")
-    engine.know_faults([KnownFault("t/1/0/node-1/1", START + 3590.0, None, frozenset({"node-1"}))])
+    engine.register_faults([KnownFault("t/1/0/node-1/1", START + 3590.0, None, frozenset({"node-1"}))])
     fail(analytics, 60, 3)
     found = engine.get_anomalies(START)
     assert found
@@ -151,7 +151,7 @@ def test_an_impact_is_not_told_against_the_time_of_another_fault(told: str) -> N
     engine = AdvancedAnalyticsEngine(analytics)
     outage, own = (START + 600.0, START + 800.0), (START + 900.0, START + 930.0)
     if told == "by the recording":
-        engine.know_faults([KnownFault("a", *outage), KnownFault("b", *own)])
+        engine.register_faults([KnownFault("a", *outage), KnownFault("b", *own)])
     (effect,) = engine.impact(*own, ["latency_p95"], [outage, own])
     assert effect.effect.value == pytest.approx(300, rel=0.05)
     assert effect.lasting is not None
@@ -184,7 +184,7 @@ def test_a_forecast_does_not_expect_the_fault_of_before() -> None:
         latencies = 50 * slow * generator.lognormal(0, 0.2, 60)
         analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latencies)
     engine = AdvancedAnalyticsEngine(analytics)
-    engine.know_faults([KnownFault("a", START + 120 * 60, START + 150 * 60)])
+    engine.register_faults([KnownFault("a", START + 120 * 60, START + 150 * 60)])
     foretold = engine.forecast("latency_p95", 10)
     assert all(40 < point.value < 100 for point in foretold.expected)
     assert max(point.high95 for point in foretold.expected) < 200
@@ -200,7 +200,7 @@ def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], mi
     engine = AdvancedAnalyticsEngine(analytics)
     start, end = (None if minute is None else START + 60.0 * minute for minute in faults)
     assert start is not None
-    engine.know_faults([KnownFault("a", start, end)])
+    engine.register_faults([KnownFault("a", start, end)])
     with pytest.raises(UsageError, match=r"latency_p95: faults affected \d+ of \d+ minutes"):
         engine.forecast("latency_p95", 10)
     assert engine.generate_insights() == []
@@ -222,7 +222,7 @@ def test_what_is_usual_is_told_from_the_time_without_faults() -> None:
         latency = 500.0 if 15 <= minute < 50 else 50.0
         analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latency)
     engine = AdvancedAnalyticsEngine(analytics)
-    engine.know_faults([KnownFault("a", START + 900, START + 3000)])
+    engine.register_faults([KnownFault("a", START + 900, START + 3000)])
     assert engine.usual_latency() == pytest.approx(50, rel=0.02)
 
 
@@ -275,8 +275,8 @@ def test_a_clock_that_leaps_forgets_no_fault() -> None:
     """What it has done would seem to have no reason."""
     analytics = recorded(5)
     engine = AdvancedAnalyticsEngine(analytics)
-    engine.know_faults([KnownFault("t/1/0/node-1/1", START + 10.0, START + 70.0)])
-    engine.know_faults([KnownFault("t/1/1/node-1/1", START + 40 * 86_400.0, START + 40 * 86_400.0 + 10)])
+    engine.register_faults([KnownFault("t/1/0/node-1/1", START + 10.0, START + 70.0)])
+    engine.register_faults([KnownFault("t/1/1/node-1/1", START + 40 * 86_400.0, START + 40 * 86_400.0 + 10)])
     analytics.record_event("request", at=START + 40 * 86_400.0)
-    engine.know_faults([])
+    engine.register_faults([])
     assert [fault.id for fault in analytics.faults] == ["t/1/0/node-1/1", "t/1/1/node-1/1"]

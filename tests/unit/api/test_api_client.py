@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.core.fsm.commands import FinishTask, JudgeStep
+from raftchaos.core.fsm.commands import FinishTask, RecordStepEvaluation
 from raftchaos.errors import (
     Conflict,
     Halted,
@@ -180,11 +180,13 @@ async def test_the_step_that_broke_the_service_is_told_at_once_and_later(
     driver.plan("node-1")
     driver.start("node-1")
     assert (await served.client.task("t")).broke_in is None
-    served.log.append(JudgeStep(TERM, "t", 1, 0, Survival.BROKE, broke_in=evaluation.BreachLocation(0, 5_000, 700)))
+    served.log.append(
+        RecordStepEvaluation(TERM, "t", 1, 0, Survival.BROKE, breach_location=evaluation.BreachLocation(0, 5_000, 700))
+    )
     running = await served.client.task("t")
     assert running.broke_in == BreachPoint(step=0, at_ms=5_000, after_ms=700)
     driver.end("node-1")
-    served.log.append(FinishTask(TERM, "t", served.peers[0].state.tasks["t"].judged))
+    served.log.append(FinishTask(TERM, "t", served.peers[0].state.tasks["t"].evaluation))
     assert (await served.client.task("t")).broke_in == running.broke_in
 
 

@@ -157,7 +157,7 @@ async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(sec
         assert one not in str(caught.value)
     access = secured.peer.state.access
     assert [token.name for token in access.tokens.values()] == ["admin"]
-    assert not access.joins
+    assert not access.join_tokens
     status, told = await secured.ask("DELETE", f"{API}/tokens/{one}x", headers=bearer_header(admin))
     assert status == 400
     assert one not in str(told)

@@ -56,7 +56,7 @@ async def test_a_peer_tells_others_what_it_has_seen(served: ServedPeers, documen
     whole = await ask("report/t", {"asked": "true"}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
     assert unpack(whole, TaskRecord) == kept
     part = await ask("report/t", {}, peer=served.addresses[0], max_bytes=10_000, timeout=5.0)
-    assert unpack(part, TaskRecord).asked is None
+    assert unpack(part, TaskRecord).task_with_runs is None
     for task in ("t", "..%2Fidentity"):
         assert await ask(f"report/{task}", {}, peer=served.addresses[1], max_bytes=10_000, timeout=5.0) == b""
 

@@ -33,7 +33,7 @@ async def test_a_task_that_has_ended_is_done_again(served: ServedPeers, document
     again = await served.client.rerun("old", task_id="again")
     other = await served.client.rerun("old", new_seed=True, task_id="other")
     tasks = served.peers[0].state.tasks
-    kept = served.peers[0].kept["old"].asked
+    kept = served.peers[0].kept["old"].task_with_runs
     assert kept is not None
     assert tasks[again.id].orchestration == kept.task.orchestration
     assert tasks[other.id].orchestration.seed != kept.task.orchestration.seed

@@ -37,7 +37,7 @@ def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., CliResult]:
 async def ask(served: ServedPeers, capsys: pytest.CaptureFixture[str]) -> AsyncCliRunner:
     """Runs the command line against the served peers, beside the loop that serves them."""
     for name in served.log.nodes:  # `run` waits for seconds to see whether a proxy gets its first client
-        served.log.append(UpdateProxies(name, 1, ["payments"], called=["payments"]))
+        served.log.append(UpdateProxies(name, 1, ["payments"], recently_used_proxies=["payments"]))
 
     async def run(*words: str) -> CliResult:
         code = await asyncio.to_thread(main, [*words, "--insecure", "--peer", ",".join(served.addresses)])

@@ -123,7 +123,7 @@ async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(
 ) -> None:
     assert (await ask("run", nightly)).code == 0
     orchestration = served.peers[0].state.schedules["slow-payments"].orchestration
-    due = served.peers[0].state.schedules["slow-payments"].next_ms
+    due = served.peers[0].state.schedules["slow-payments"].next_due_ms
     served.log.append(commands.FireSchedule(TERM, "slow-payments", due, due + 1, orchestration))
     (begun,) = served.peers[0].state.tasks
     for shown in await ask("schedule", "show", "slow-payments"), await ask("schedule", "list"):

@@ -67,7 +67,7 @@ def test_no_host_is_found_where_a_stranger_says(
 ) -> None:
     become: list[object] = []
     monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
-    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, called="his")
+    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, toxiproxy_name="his")
     found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: found)
     assert raftchaos("exec", "--", "true").code == 0

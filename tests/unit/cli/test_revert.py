@@ -32,7 +32,7 @@ def journal(tmp_path: Path) -> Iterator[UndoJournal]:
 def test_a_fault_whose_proxy_process_is_gone_is_off(raftchaos: Command, journal: UndoJournal, tmp_path: Path) -> None:
     done = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path), "-o", "json")
     assert (done.code, json.loads(done.out)) == (0, {"dataDir": str(tmp_path), "reverted": [RUN], "left": {}})
-    assert [(record.done, record.by) for record in journal.records().values()] == [(True, "command")]
+    assert [(record.done, record.reverted_by) for record in journal.records().values()] == [(True, "command")]
     assert journal.epoch == 1
     again = raftchaos("fault", "revert", "--all", "--data-dir", str(tmp_path))
     assert (again.code, again.out) == (0, "there were no active faults\n")

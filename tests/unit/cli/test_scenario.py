@@ -20,19 +20,19 @@ def _write(file: str | Path, text: str) -> str:
 
 @pytest.mark.parametrize("name", scenarios.names())
 def test_built_in_scenarios_ask_a_question_and_have_a_steady_state(name: str) -> None:
-    [document] = load_documents(scenarios.text(name) or "", name)
+    [document] = load_documents(scenarios.read_yaml(name) or "", name)
     assert document.name == name
     assert document.data["spec"]["description"].endswith("?")
     assert document.data["spec"]["steadyState"]
 
 
 def test_list_has_every_built_in_scenario(raftchaos: Callable[..., CliResult]) -> None:
-    assert json.loads(raftchaos("scenario", "list", "-o", "json").out) == {"builtIn": scenarios.questions()}
+    assert json.loads(raftchaos("scenario", "list", "-o", "json").out) == {"builtIn": scenarios.descriptions()}
     assert "flapping" in raftchaos("scenario", "list").out
 
 
 def test_show_prints_the_file_or_its_documents(raftchaos: Callable[..., CliResult]) -> None:
-    assert raftchaos("scenario", "show", "flapping").out == scenarios.text("flapping")
+    assert raftchaos("scenario", "show", "flapping").out == scenarios.read_yaml("flapping")
     [document] = json.loads(raftchaos("scenario", "show", "flapping", "-o", "json").out)
     assert document["metadata"]["name"] == "flapping"
 

@@ -98,7 +98,7 @@ def test_a_leader_with_a_stalled_disk_pauses_writes_and_then_hands_over(led_by_a
     leader = led_by_a["a"]
     leader.journal.stalled = True
     assert leader.node.append_command("w", b"")
-    led_by_a.run(leader_module.STALLED_DISK - 0.5)
+    led_by_a.run(leader_module.DISK_STALL_SECONDS - 0.5)
     read_indexes: list[int | None] = []
     leader.node.read_index.confirm(read_indexes.append)
     led_by_a.run(0.1)

@@ -131,7 +131,7 @@ async def test_a_refusal_is_believed_of_the_peer_that_was_called_only(secure: Se
     liar = await asyncio.start_server(refuse, host, port, ssl=server_context(authorities, chain, required=True))
     refused: dict[str, Refusal] = secure.replicas["a"].network.refused_by
     await until(lambda: "b" in refused and "is for c" in refused["b"].reason)
-    assert refused["b"].configuration == 0
+    assert refused["b"].configuration_index == 0
     liar.close()
 
 
@@ -139,7 +139,7 @@ async def test_a_removed_peer_is_refused_by_its_data_directory(secure: SecureClu
     await secure.grow("a", "b")
     await secure.stop("b")
     files = secure.files("b")
-    secure.contexts["a"].revoked = lambda directory: directory == "directory-of-b"
+    secure.contexts["a"].is_revoked = lambda directory: directory == "directory-of-b"
     answer, _ = await secure.hello(peer_context(*files), "b")
     assert answer["reason"] == handshake.NOT_A_MEMBER
 

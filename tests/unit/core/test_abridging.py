@@ -33,7 +33,7 @@ def test_a_large_explanation_keeps_its_category_its_code_and_its_probe() -> None
 
 
 def test_only_the_large_reasons_of_a_judgement_are_abridged() -> None:
-    judged = abridge_evaluation(Evaluation(broken=SMALL, unknown=HUGE))
-    assert (judged.broken, judged.survived) == (SMALL, None)
-    assert isinstance(judged.unknown, Abridged)
-    assert len(pack(judged.unknown)) <= limits.MAX_SERVICE_REASON_BYTES
+    judged = abridge_evaluation(Evaluation(recovery_failure=SMALL, inconclusive_reason=HUGE))
+    assert (judged.recovery_failure, judged.fault_summary) == (SMALL, None)
+    assert isinstance(judged.inconclusive_reason, Abridged)
+    assert len(pack(judged.inconclusive_reason)) <= limits.MAX_SERVICE_REASON_BYTES

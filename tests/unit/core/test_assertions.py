@@ -42,7 +42,7 @@ def asserting(
 
 
 def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
-    (found,) = result.judged.assertions
+    (found,) = result.evaluation.assertions
     return result.verdict, found.held, found.reason
 
 
@@ -62,7 +62,7 @@ def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: 
     result = world.finish("t")
     assert outcome(result) == (verdict, verdict == "passed", reason)
     assert result.explanation.category is (None if verdict == "passed" else ReasonCategory.ASSERTION)
-    assert result.explanation.reasons[0] == (result.judged.survived if verdict == "passed" else reason)
+    assert result.explanation.reasons[0] == (result.evaluation.fault_summary if verdict == "passed" else reason)
 
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:

@@ -76,10 +76,10 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
     machine.restore(begin.state)
     state = machine.state
     assert check(state) == []
-    assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted) == (
+    assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted_runs) == (
         begin.index, {}, {}, {}, {},
     )  # fmt: skip
-    ended = {task: decode_summary(data) for task, data in state.finished.items()}
+    ended = {task: decode_summary(data) for task, data in state.finished_tasks.items()}
     for task in ("paused", "going", "offered"):
         assert (ended[task].status, ended[task].explanation.reasons) == (
             str(TaskStatus.HALTED),
@@ -87,7 +87,7 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
         ), task
     assert ended["cancelled"].status == str(TaskStatus.CANCELLED), "it was ending as cancelled"
     for task in ("done", "stuck"):
-        assert state.finished[task] == before.state.finished[task]
+        assert state.finished_tasks[task] == before.state.finished_tasks[task]
 
 
 def test_halts_in_force_stay_and_a_new_leader_of_a_low_term_is_heard() -> None:

@@ -116,11 +116,11 @@ def test_faults_of_others_at_the_same_time_also_of_those_that_have_ended() -> No
     world.accept("long", orchestration("parallel", step("one", 100, faults=(replace(LOAD, type="http_error"),))))
     world.accept("other", orchestration("parallel", step("one", 5)))
     world.pass_time(1)
-    assert interference(world, "long") == OtherTasksActive(NameSample.of(["other"]))
+    assert interference(world, "long") == OtherTasksActive(NameSample.from_names(["other"]))
     world.finish("other")
     world.pass_time(30)
     ended = (world.result("other").ended_ms - START_MS) / 1000
-    assert interference(world, "long", until=2) == OtherTasksActive(NameSample.of(["other"]))
+    assert interference(world, "long", until=2) == OtherTasksActive(NameSample.from_names(["other"]))
     assert interference(world, "long", since=ended + 11) is None
 
 
@@ -129,7 +129,7 @@ def test_a_search_that_only_looked_is_not_to_blame(look_only: bool) -> None:
     shop = SearchCluster().begin(search_experiment({"lookOnly": look_only}))
     shop.find().finish("t")
     shop.accept("next", search_experiment())
-    assert interference(shop, "next") == (None if look_only else OtherTasksActive(NameSample.of(["t"])))
+    assert interference(shop, "next") == (None if look_only else OtherTasksActive(NameSample.from_names(["t"])))
 
 
 def test_probes_over_tls_are_hit_and_that_is_said() -> None:
@@ -143,7 +143,7 @@ def test_probes_over_tls_are_hit_and_that_is_said() -> None:
         ((KubeletProbe(80, "/ready"),), (), False),
     ):
         pod = Pod("shop", "web", "uid", "web", "n1", (80,), probes)
-        steps = (replace(task.orchestration.steps[0], pods=(pod,), disarm=disarm),)
+        steps = (replace(task.orchestration.steps[0], pods=(pod,), disarmed_safety_nets=disarm),)
         changed = replace(task, orchestration=replace(task.orchestration, steps=steps))
         hit = find_kubelet_probes_hit(changed, [run])
         assert hit == (KubeletProbesHit(20_000, restarts=0) if expected else None)

@@ -28,7 +28,7 @@ MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 def either(expression: str, *, of: int = 1) -> tuple[ResolvedStep, ResolvedStep]:
     """A step with this condition, and the one that takes place otherwise."""
     condition = Condition(of, expression)
-    return step("then", when=condition), step("else", when=Condition(of, expression, holds=False))
+    return step("then", when=condition), step("else", when=Condition(of, expression, expected_value=False))
 
 
 def taken(world: StateMachineDriver, wanted: ResolvedOrchestration) -> list[int]:
@@ -100,7 +100,7 @@ def test_a_step_waits_until_its_condition_holds(wait: float, expected: list[int]
     """Else it is left out, once its time is over."""
     world = StateMachineDriver(1)
     when = Condition(0, "probes.answers.asked > 20", wait_seconds=wait)
-    steps = step("then", when=when), step("else", when=replace(when, holds=False))
+    steps = step("then", when=when), step("else", when=replace(when, expected_value=False))
     assert taken(world, orchestration("parallel", *steps, steady_state=(probe(),))) == expected
 
 
@@ -171,7 +171,7 @@ def test_all_stages_of_a_search_share_its_condition(expression: str) -> None:
     stages = [
         step(f"slow {value}", stage=StepStage("slow", "latencyMs", value), when=when) for value in (50.0, 60.0, 70.0)
     ]
-    other = step("other", when=Condition(0, expression, holds=False))
+    other = step("other", when=Condition(0, expression, expected_value=False))
     found = taken(world, orchestration("parallel", *stages, other, steady_state=(probe(),)))
     assert found == ([0, 2] if expression == "true" else [3])
     assert (BreakingPoint("slow", "latencyMs", survives=70) in world.result("t").explanation.reasons) is (

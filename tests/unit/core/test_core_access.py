@@ -67,7 +67,7 @@ def test_a_role_of_a_later_release_ends_this_peer_before_it_differs() -> None:
     data = msgpack.packb([c.VERSION, "resume", {"halts": []}, to_plain(Caller("a", "auditor", "", "socket"))])
     assert not machine.apply(CommittedEntry(1, 1, "a:1:1", 0, data))["ok"]
     assert machine.applied_index == 0
-    assert "'auditor'" in machine.incompatibility
+    assert "'auditor'" in machine.incompatibility_reason
 
 
 def test_events_say_who_asked() -> None:
@@ -135,7 +135,9 @@ def test_a_revoked_token_ends_what_it_has_begun_and_nothing_of_others(scheduled:
     assert do(world, c.SubmitTask("other", orchestration()), Caller("grace", "operator", "", f"{TOKEN}:{TWO}"))["ok"]
     if scheduled:
         due = world.now_ms + 1
-        assert do(world, c.SaveSchedule(Schedule("s", orchestration(), ScheduleTiming(), next_ms=due)), by(TOKEN))["ok"]
+        assert do(world, c.SaveSchedule(Schedule("s", orchestration(), ScheduleTiming(), next_due_ms=due)), by(TOKEN))[
+            "ok"
+        ]
         task = do(world, c.FireSchedule(world.term, "s", due, due + 1, orchestration()))["task"]
     else:
         task = do(world, c.SubmitTask("t", orchestration(steps=(step("late", delay_before_seconds=9.0),))), by(TOKEN))[
@@ -192,7 +194,7 @@ def test_of_too_many_tokens_only_ended_ones_go_whatever_the_clock_says() -> None
     world.now_ms = right + 40 * 86_400_000
     for place in range(200, 200 + limits.MAX_JOIN_TOKENS):
         assert do(world, c.CreateJoinToken(f"{place:016}", bytes(32), 60, False))["ok"]
-    assert good <= set(world.state.access.joins)
+    assert good <= set(world.state.access.join_tokens)
 
 
 # ---- join tokens
@@ -253,7 +255,7 @@ def test_the_data_directory_of_a_removed_node_is_not_admitted_again() -> None:
 def test_a_removed_node_is_revoked_in_the_same_entry() -> None:
     world = StateMachineDriver(2)
     assert do(world, c.RemoveNode("n2"))["ok"]
-    assert set(world.state.access.revoked) == {"dir-n2"}
+    assert set(world.state.access.revoked_directories) == {"dir-n2"}
 
 
 def test_a_removed_node_stays_revoked_whatever_the_clock_says(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -262,10 +264,10 @@ def test_a_removed_node_stays_revoked_whatever_the_clock_says(monkeypatch: pytes
     assert do(world, c.RemoveNode("n4"))["ok"]
     world.now_ms += 400 * 86_400_000
     assert do(world, c.RemoveNode("n3"))["ok"]
-    assert set(world.state.access.revoked) == {"dir-n3", "dir-n4"}
+    assert set(world.state.access.revoked_directories) == {"dir-n3", "dir-n4"}
     world.now_ms -= 800 * 86_400_000
     assert do(world, c.RemoveNode("n2"))["ok"]
-    assert set(world.state.access.revoked) == {"dir-n2", "dir-n3"}  # the first goes
+    assert set(world.state.access.revoked_directories) == {"dir-n2", "dir-n3"}  # the first goes
 
 
 # ---- CAs
@@ -277,7 +279,7 @@ def trusted(world: StateMachineDriver) -> list[str]:
 
 def test_a_ca_is_replaced_once_everybody_trusts_and_has_the_new_one() -> None:
     world = StateMachineDriver(2)
-    assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
+    assert do(world, c.TrustAuthority(OLD, "old", replaces_all=True))["ok"]
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, False))["ok"]
     for name in ("n1", "n2"):
         assert do(world, c.ReportIdentity(name, 1, [OLD], OLD))["ok"]
@@ -287,7 +289,7 @@ def test_a_ca_is_replaced_once_everybody_trusts_and_has_the_new_one() -> None:
     assert "n2" in do(world, c.SignWith(NEW))["error"]
     assert do(world, c.ReportIdentity("n2", 1, [OLD, NEW], OLD))["ok"]
     assert do(world, c.SignWith(NEW))["ok"]
-    assert not world.state.access.joins  # they hold the fingerprint of the old one
+    assert not world.state.access.join_tokens  # they hold the fingerprint of the old one
     assert do(world, c.DropAuthority(OLD))["code"] == "refused"
     assert do(world, c.DropAuthority(NEW))["code"] == "refused"
     for name in ("n1", "n2"):
@@ -300,17 +302,17 @@ def test_the_first_ca_ends_no_token_that_was_made_before_it_and_forgets_no_key()
     world = StateMachineDriver(1)
     assert do(world, c.CreateJoinToken(ONE, bytes(32), 60, False))["ok"]
     assert do(world, admission())["ok"]
-    assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
-    assert set(world.state.access.joins) == {ONE}
-    assert world.state.access.identities["n9"].key == OLD
-    assert do(world, c.TrustAuthority(NEW, "new", only=True))["ok"]
-    assert not world.state.access.joins
+    assert do(world, c.TrustAuthority(OLD, "old", replaces_all=True))["ok"]
+    assert set(world.state.access.join_tokens) == {ONE}
+    assert world.state.access.identities["n9"].key_hash == OLD
+    assert do(world, c.TrustAuthority(NEW, "new", replaces_all=True))["ok"]
+    assert not world.state.access.join_tokens
     assert not world.state.access.identities
 
 
 def test_a_rotation_that_signs_nothing_yet_is_begun_anew_one_that_does_is_not() -> None:
     world = StateMachineDriver(1)
-    assert do(world, c.TrustAuthority(OLD, "old", only=True))["ok"]
+    assert do(world, c.TrustAuthority(OLD, "old", replaces_all=True))["ok"]
     assert do(world, c.TrustAuthority(NEW, "new"))["ok"]
     assert do(world, c.TrustAuthority(NEW, "new"))["existing"]
     assert do(world, c.TrustAuthority(NEWER, "newer"))["ok"]
@@ -326,7 +328,7 @@ def test_only_the_present_start_of_a_node_tells_of_its_certificates() -> None:
     assert do(world, c.ReportIdentity("n1", 9, [OLD], OLD))["code"] == "not-found"
     assert do(world, c.ReportIdentity("n1", 1, [OLD, NEW], NEW))["ok"]
     known = world.state.access.identities["n1"]
-    assert (known.trusts, known.issuer) == ((OLD,), "")
+    assert (known.trusted_fingerprints, known.issuer) == ((OLD,), "")
 
 
 # ---- snapshots
@@ -336,7 +338,7 @@ def full() -> StateMachineDriver:
     world = StateMachineDriver(2)
     for command in (
         token(),
-        c.TrustAuthority(OLD, "old", only=True),
+        c.TrustAuthority(OLD, "old", replaces_all=True),
         c.CreateJoinToken(TWO, bytes(32), 60, True),
         c.SpendJoinToken(TWO, "n9", "d9"),
         c.ReportIdentity("n1", 1, [OLD], OLD),

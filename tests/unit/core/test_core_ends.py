@@ -85,7 +85,7 @@ def test_to_cancel_a_task_twice_loses_nothing_that_was_seen() -> None:
     world.must(c.CancelTask("t"))
     world.must(c.CancelTask("t"))
     result = world.finish("t")
-    assert (result.recovering_ms, bool(result.judged.clients)) == (0, True)
+    assert (result.recovering_ms, bool(result.evaluation.client_summary)) == (0, True)
 
 
 def test_a_task_that_needs_approval_waits_for_another_person() -> None:
@@ -186,12 +186,12 @@ def test_a_task_is_not_paused_for_ever_again_and_again() -> None:
 def test_a_pause_that_the_snapshot_could_not_hold_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     world = StateMachineDriver(2)
     active_run(world)
-    reserved = world.state.tasks["t"].reserved
+    reserved = world.state.tasks["t"].reserved_bytes
     monkeypatch.setattr(limits, "MAX_ACTIVE_STATE_BYTES", admission.used_bytes(world.state) + 100)
     assert_refused(world.do(c.PauseTask("t")), "refused", "no space")
     monkeypatch.setattr(limits, "MAX_ACTIVE_STATE_BYTES", admission.used_bytes(world.state) + 10_000)
     world.must(c.PauseTask("t"))
-    assert world.state.tasks["t"].reserved > reserved
+    assert world.state.tasks["t"].reserved_bytes > reserved
 
 
 def test_a_halt_ends_everything_and_is_lifted_by_its_name_only() -> None:
@@ -211,7 +211,7 @@ def test_a_halt_ends_everything_and_is_lifted_by_its_name_only() -> None:
     assert not world.state.halted
     assert world.must(c.Halt("h1", "", "n2"))["lifted"]
     assert not world.state.halted
-    assert world.state.completed == {"halted/parallel": 2}
+    assert world.state.outcome_counts == {"halted/parallel": 2}
 
 
 def test_lifted_halts_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -220,7 +220,7 @@ def test_lifted_halts_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> 
     for name in ("h1", "h2", "h3"):
         world.must(c.Halt(name, "", "n1"))
         world.must(c.Resume([name]))
-    assert list(world.state.lifted) == ["h2", "h3"]
+    assert list(world.state.lifted_halts) == ["h2", "h3"]
 
 
 # ---- the end
@@ -242,7 +242,7 @@ def test_a_fault_that_touched_nothing_proves_nothing() -> None:
     result = world.finish("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
     assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "one"))
-    assert world.state.completed == {"inconclusive/parallel": 1}
+    assert world.state.outcome_counts == {"inconclusive/parallel": 1}
 
 
 def test_one_node_that_was_touched_is_evidence_enough() -> None:
@@ -261,7 +261,7 @@ def test_a_step_that_was_cut_short_wherever_it_ran_proves_nothing() -> None:
     world.must(c.DrainNode("n1", True))
     world.must(c.ResumeTask("t"))
     result = world.finish("t")
-    assert result.nodes["n1"].touched > 0
+    assert result.nodes["n1"].affected_count > 0
     assert (result.status, result.verdict) == ("completed", "inconclusive")
     skipped = StepIncomplete("one", "n1", failed=False, run_reason="nodeDrained")
     assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, skipped)

@@ -110,7 +110,7 @@ def test_a_snapshot_gives_back_the_same_state_and_hash() -> None:
     assert other.snapshot() == data
     assert other.state_hash() == world.machine.state_hash()
     assert other.applied_index == world.machine.applied_index
-    assert list(other.state.finished) == list(world.state.finished)
+    assert list(other.state.finished_tasks) == list(world.state.finished_tasks)
 
 
 def test_a_restored_replica_goes_on_like_the_others() -> None:
@@ -207,8 +207,8 @@ def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> No
     unknown = bytes(msgpack.packb([c.VERSION, "teleportNode", {"name": "n1"}]))
     result = world.machine.apply(CommittedEntry(index + 1, 1, "r1", START_MS, unknown))
     assert not result["ok"]
-    assert "teleportNode" in world.machine.incompatibility
-    assert "upgrade" in world.machine.incompatibility
+    assert "teleportNode" in world.machine.incompatibility_reason
+    assert "upgrade" in world.machine.incompatibility_reason
     world.machine.apply(CommittedEntry(index + 2, 1, "r2", START_MS, c.encode(c.DrainNode("n1", True))))
     assert world.state is before
     assert world.machine.applied_index == index
@@ -226,7 +226,7 @@ def test_what_is_no_command_is_answered_and_passed_over(data: bytes) -> None:
     result = world.machine.apply(CommittedEntry(index, 1, "r", START_MS, data))
     assert result["code"] == "usage"
     assert world.machine.applied_index == index
-    assert not world.machine.incompatibility
+    assert not world.machine.incompatibility_reason
 
 
 @pytest.mark.parametrize("depth", [100, 1000, 1015])
@@ -236,7 +236,7 @@ def test_what_is_nested_too_deeply_is_refused_like_anything_else(depth: int) -> 
     fields += [msgpack.packb("t"), msgpack.packb("orchestration"), b"\x81\xa1a" * depth, b"\x80"]
     machine = ReplicatedState()
     answer = machine.apply(CommittedEntry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
-    assert (answer["code"], machine.applied_index, machine.incompatibility) == ("usage", 1, "")
+    assert (answer["code"], machine.applied_index, machine.incompatibility_reason) == ("usage", 1, "")
 
 
 def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
@@ -260,7 +260,7 @@ def test_a_defect_is_answered_alike_everywhere_and_told(monkeypatch: pytest.Monk
     )
     assert result["code"] == "internal"
     assert machine.state is before
-    assert "oops" in machine.defects[-1]
+    assert "oops" in machine.internal_errors[-1]
 
 
 def test_events_tell_what_happened_in_order() -> None:
@@ -304,7 +304,7 @@ def test_a_subscriber_that_raises_is_ended_and_told() -> None:
     entry = CommittedEntry(world.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
     world.machine.apply(entry)
     assert len(seen) == 1
-    assert "KeyError" in world.machine.defects[-1]
+    assert "KeyError" in world.machine.internal_errors[-1]
     cancel()
     world.machine.apply(entry._replace(index=entry.index + 1, command=c.encode(c.Resume(["h"]))))
     assert len(seen) == 1

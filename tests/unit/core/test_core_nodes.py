@@ -170,7 +170,7 @@ def test_a_removed_name_can_be_taken_by_a_new_peer() -> None:
     world = StateMachineDriver(2)
     world.must(c.RemoveNode("n1"))
     world.must(world.registration("n1", directory="new"))
-    assert world.state.nodes["n1"].directory == "new"
+    assert world.state.nodes["n1"].data_directory_id == "new"
     assert_refused(world.do(c.RemoveNode("n1", "old")), "not-found")
     world.must(c.RemoveNode("n1", "new"))
 

@@ -143,13 +143,15 @@ def test_the_largest_state_fits_a_snapshot() -> None:
         name = f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "h")
         halts[name] = HaltRecord(name, "r" * limits.MAX_REASON_LENGTH, "n" * limits.MAX_NAME_LENGTH, START_MS)
     state = ClusterState(
-        finished={
+        finished_tasks={
             f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "t"): b"x" * limits.MAX_FINISHED_TASK_BYTES
             for place in range(1000)
         },
-        forgotten={place.to_bytes(8, "big"): None for place in range(limits.MAX_RETIRED_TASK_IDS)},
+        retired_task_hashes={place.to_bytes(8, "big"): None for place in range(limits.MAX_RETIRED_TASK_IDS)},
         halts=halts,
-        lifted={f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for place in range(limits.MAX_LIFTED_HALTS)},
+        lifted_halts={
+            f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for place in range(limits.MAX_LIFTED_HALTS)
+        },
         access=_largest_access(),
         notices={f"{place}": _largest_notice(place) for place in range(limits.MAX_PENDING_NOTICES)},
     )
@@ -178,7 +180,7 @@ def _largest_access() -> Access:
     marks = ("a" * 64, "b" * 64)
     return Access(
         tokens=tokens,
-        joins=joins,
+        join_tokens=joins,
         authorities={mark: TrustedAuthority(mark, "x" * limits.MAX_PEM_LENGTH) for mark in marks},
         signer=marks[0],
         identities={
@@ -187,7 +189,7 @@ def _largest_access() -> Access:
             )
             for place in range(limits.MAX_NODES)
         },
-        revoked={f"{place:032}": big for place in range(limits.MAX_REVOKED_DIRECTORIES)},
+        revoked_directories={f"{place:032}": big for place in range(limits.MAX_REVOKED_DIRECTORIES)},
     )
 
 
@@ -248,7 +250,7 @@ def _finished(
 
 def test_a_small_task_is_remembered_whole() -> None:
     summary = _finished(2, 2)
-    assert summary.shed == ()
+    assert summary.omitted_details == ()
     both = {"bytes": 2000, "touched": 6}
     assert summary.steps[0] == task_summary.FinishedStep(
         0, "step 0", "failed", ("latency",), 5, (both,), ({"latencyMs": 1.0},)
@@ -275,11 +277,11 @@ def test_an_ended_task_says_what_was_asked() -> None:
 
 
 def test_what_does_not_fit_is_shed_in_order_and_told() -> None:
-    assert _finished(10, 10).shed == ("runs",)
-    assert _finished(60, 2).shed == ("runs", "probes", "node effects")
+    assert _finished(10, 10).omitted_details == ("runs",)
+    assert _finished(60, 2).omitted_details == ("runs", "probes", "node effects")
     many = _finished(120, 2, reason="it broke")
     details = ("step details", "node details")
-    assert many.shed == ("runs", "probes", "node effects", "parameters", "pods", "assertions", *details)
+    assert many.omitted_details == ("runs", "probes", "node effects", "parameters", "pods", "assertions", *details)
     assert len(many.nodes) == 120
     assert many.nodes["n0000119"] == task_summary.FinishedNode("failed")
 
@@ -322,7 +324,7 @@ def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
     world.must(c.ResumeTask("t"))
     result = world.finish("t")
     assert result.nodes["n1"].outcome == "succeeded"
-    assert result.nodes["n1"].touched == 10
+    assert result.nodes["n1"].affected_count == 10
     assert [run.status for run in result.runs] == ["interrupted", "succeeded"]
 
 
@@ -411,9 +413,9 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
         Explanation.of(ReasonCategory.NO_EVIDENCE, StepIncomplete("one", "b", failed=True, run_reason="no such proxy")),
     )
     summary = NotCheckedDuringFaults(SearchExposure(1000))
-    assert conclude(Progress(task, [good, lost]), Evaluation(survived=summary))[1:] == (
+    assert conclude(Progress(task, [good, lost]), Evaluation(fault_summary=summary))[1:] == (
         Verdict.PASSED,
-        Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.of(["b"]))),
+        Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.from_names(["b"]))),
     )
 
 
@@ -421,7 +423,7 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
 @pytest.mark.parametrize("reason", ["nodeFailed", "peerRestarted"])
 def test_a_one_shot_run_that_may_have_happened_is_not_attempted_again(mode: str, reason: str) -> None:
     fault = ResolvedFault("process_kill", {}, one_shot=True)
-    for step_, state in ((step("one", faults=(fault,)), SlotState.LOST), (step("one"), SlotState.AGAIN)):
+    for step_, state in ((step("one", faults=(fault,)), SlotState.LOST), (step("one"), SlotState.RETRY_PENDING)):
         task = Task("t", orchestration(mode, step_), ("a", "b"), 9, START_MS, START_MS)
         lost = Run(RunId("t", 1, 0, "a", 1), RunStatus.INTERRUPTED, "a", granted_ms=START_MS, reason=reason)
         assert slot_state(task, step_, [lost]) is state

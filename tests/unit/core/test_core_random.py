@@ -237,7 +237,7 @@ class ClusterLife(RuleBasedStateMachine):
         for task in self.accepted:
             assert TaskStatus(world.result(task).status) in FINAL_TASK_STATUSES
         assert all(count == 1 for count in self.grants.values()), self.grants
-        assert sum(world.state.completed.values()) == len(self.accepted)
+        assert sum(world.state.outcome_counts.values()) == len(self.accepted)
         other = ReplicatedState()
         for entry in world.log:
             other.apply(entry)
@@ -443,7 +443,7 @@ def test_apply_never_raises_and_never_breaks_a_rule(commands: list[bytes]) -> No
         assert isinstance(result["ok"], bool)
         assert result["ok"] or (result["code"] and result["error"])
         msgpack.packb(result)
-        assert not machine.defects, machine.defects
+        assert not machine.internal_errors, machine.internal_errors
         assert check(machine.state) == []
     other = ReplicatedState()
     other.restore(machine.snapshot())

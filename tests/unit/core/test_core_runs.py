@@ -80,7 +80,7 @@ def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
     world.now_ms += 500
     result = assert_refused(start_run(world, limited), "refused", "limit: 2 nodes", "limited allows 1")
     assert result["retryable"]
-    assert world.run(limited).asked_ms == world.now_ms
+    assert world.run(limited).deferred_ms == world.now_ms
     assert world.run(limited).reason.startswith("limit: ")
     world.must(c.RunFinished(other, "n2", 1, "revertFailed", "stuck"))
     assert_refused(start_run(world, limited), "refused", "limit")
@@ -198,7 +198,7 @@ def test_a_fault_that_cannot_be_taken_back_ends_its_task_and_goes_on_counting() 
     result = world.finish("t")
     assert result.status == "revertFailed"
     assert_reason(result.explanation, FaultNotReverted, run="t/1/0/n1/1")
-    assert [str(key) for key in world.state.unreverted] == ["t/1/0/n1/1"]
+    assert [str(key) for key in world.state.unreverted_runs] == ["t/1/0/n1/1"]
     again = plan_first_run(world, task="u")
     assert_refused(start_run(world, again), "refused", "overlapping target")
     assert world.must(c.RunFinished("t/1/0/n1/1", "n1", 1, "revertFailed"))["existing"]

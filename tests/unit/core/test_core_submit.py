@@ -31,7 +31,7 @@ def test_a_submit_is_answered_with_the_task_that_has_the_id() -> None:
     again = world.submit("t", orchestration())
     assert (again["ok"], again["status"], again["verdict"]) == (True, "completed", "observed")
     assert_refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
-    assert len(world.state.finished) == 1
+    assert len(world.state.finished_tasks) == 1
 
 
 def test_an_orchestration_that_says_what_is_the_default_is_the_same_one() -> None:
@@ -57,7 +57,7 @@ def test_a_node_of_an_environment_takes_only_what_is_meant_for_it() -> None:
         answer = world.submit(f"t{meant}", orchestration(environment=meant))
         assert_refused(answer, "refused", told)
         assert "`environment: prod`" in answer["hint"]
-        schedule = Schedule("test", orchestration(environment=meant), ScheduleTiming(cron="* * * * *"), next_ms=1)
+        schedule = Schedule("test", orchestration(environment=meant), ScheduleTiming(cron="* * * * *"), next_due_ms=1)
         assert_refused(world.do(c.SaveSchedule(schedule)), "refused", told)
     assert world.submit("prod", orchestration(environment="prod"))["ok"]
     assert world.submit("elsewhere", orchestration(targets=TargetRule(names=("n1",))))["ok"]
@@ -69,8 +69,8 @@ def test_a_task_that_left_the_history_is_not_run_again(monkeypatch: pytest.Monke
     for name in ("a", "b", "c"):
         world.accept(name, orchestration())
         world.finish(name)
-    assert list(world.state.finished) == ["b", "c"]
-    assert list(world.state.forgotten) == [hash_task_id("a")]
+    assert list(world.state.finished_tasks) == ["b", "c"]
+    assert list(world.state.retired_task_hashes) == [hash_task_id("a")]
     assert_refused(world.do(c.SubmitTask("a", orchestration())), "conflict", "no longer in the history")
 
 

@@ -22,7 +22,7 @@ def test_the_first_fault_waits_for_the_hooks_of_the_start_and_the_end_for_those_
     world = StateMachineDriver(1)
     world.accept("t", orchestration(hooks=BOTH))
     world.pass_time(30)
-    assert (world.state.tasks["t"].hooks_at, world.state.runs) == ("start", {})
+    assert (world.state.tasks["t"].hook_phase, world.state.runs) == ("start", {})
     assert_refused(world.do(HookCalled("t", 0, HookAt.END)), "refused", "no such hook")
     world.must(HookCalled("t", 1, HookAt.START))
     world.pass_time(5)
@@ -32,7 +32,7 @@ def test_the_first_fault_waits_for_the_hooks_of_the_start_and_the_end_for_those_
     world.pass_time(5)
     assert [run.status for run in world.state.runs.values()] == [RunStatus.ACTIVE]
     world.pass_time(30)
-    assert world.state.tasks["t"].hooks_at == "end"
+    assert world.state.tasks["t"].hook_phase == "end"
     world.must(HookCalled("t", 0, HookAt.END, STATUS_503))
     result = world.finish("t", 1)
     assert result.verdict == "observed"
@@ -44,7 +44,7 @@ def test_the_first_fault_waits_for_its_hooks_also_after_a_step_that_was_left_out
     steps = step("one", when=Condition(0, "false")), step("two")
     world.accept("t", orchestration("parallel", *steps, hooks=BOTH[1:]))
     world.pass_time(5)
-    assert world.state.tasks["t"].hooks_at == "start"
+    assert world.state.tasks["t"].hook_phase == "start"
     assert not world.timeline("active")
     world.must(HookCalled("t", 0, HookAt.START))
     assert world.finish("t").verdict == "observed"
@@ -57,7 +57,7 @@ def test_what_a_hook_of_the_end_does_to_the_service_is_not_judged(during: tuple[
     world = StateMachineDriver(1)
     hooks = (ResolvedHook((HookAt.END,), probe("take it down")),)
     world.accept("t", orchestration(hooks=hooks, steady_state=(probe(during=during),), deadline_seconds=100.0))
-    while world.state.tasks["t"].hooks_at is None:
+    while world.state.tasks["t"].hook_phase is None:
         world.pass_time(1)
     world.answers["answers"] = PROBE_FAILED
     world.pass_time(110)
@@ -71,7 +71,7 @@ def test_if_a_hook_of_the_start_fails_nothing_is_broken() -> None:
     world.pass_time(1)
     world.must(HookCalled("t", 1, HookAt.START, ResponseTimeout(10)))
     world.pass_time(1)
-    assert world.state.tasks["t"].hooks_at == "end", "what the other one began must be ended"
+    assert world.state.tasks["t"].hook_phase == "end", "what the other one began must be ended"
     world.must(HookCalled("t", 0, HookAt.END))
     result = world.finish("t", 1)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())

@@ -41,7 +41,7 @@ class Leader:
 
     def ping(self, now: float, **changes: Any) -> PingVerdict:
         self.seq += 1
-        told = replace(Ping("n1", 3, "dir-n1", self.seq, applied=0, newest_pong=self.seq - 1), **changes)
+        told = replace(Ping("n1", 3, "dir-n1", self.seq, applied_index=0, newest_pong=self.seq - 1), **changes)
         return self.leases.on_ping(now, told, self.state.nodes.get(told.name))
 
     def round(self) -> list[int]:

@@ -101,7 +101,7 @@ def test_its_end_is_told_once() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
     assert lease.check(100.0 + L - 0.01) == UNCHANGED
-    assert lease.check(100.0 + L) == LeaseChange(lapsed=1)
+    assert lease.check(100.0 + L) == LeaseChange(expired_epoch=1)
     assert lease.check(100.0 + L + 1) == UNCHANGED
 
 
@@ -112,7 +112,7 @@ def test_a_lease_that_ended_is_not_extended(late: float) -> None:
     renewed_at(lease, 100.0, 100.1)
     seq = lease.ping(102.5)
     now = 100.0 + L + late
-    assert lease.on_pong(seq, 0, now) == LeaseChange(renewed=True, lapsed=1)
+    assert lease.on_pong(seq, 0, now) == LeaseChange(renewed=True, expired_epoch=1)
     assert (lease.end, lease.epoch) == (102.5 + L, 2)
     assert lease.is_valid(now)
 
@@ -120,7 +120,7 @@ def test_a_lease_that_ended_is_not_extended(late: float) -> None:
 def test_an_end_that_was_told_is_not_told_again_by_the_next_pong() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
-    assert lease.check(104.0).lapsed == 1
+    assert lease.check(104.0).expired_epoch == 1
     assert renewed_at(lease, 104.0, 104.1) == LeaseChange(renewed=True)
     assert lease.epoch == 2
 
@@ -128,11 +128,11 @@ def test_an_end_that_was_told_is_not_told_again_by_the_next_pong() -> None:
 def test_a_pong_that_comes_too_late_gives_no_lease() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
-    assert renewed_at(lease, 100.5, 100.5 + L) == LeaseChange(lapsed=1)
+    assert renewed_at(lease, 100.5, 100.5 + L) == LeaseChange(expired_epoch=1)
     assert (lease.epoch, lease.is_valid(100.5 + L)) == (1, False)
 
 
 def test_applying_late_tells_that_the_lease_has_lapsed() -> None:
     lease = NodeLease()
     renewed_at(lease, 100.0, 100.1)
-    assert lease.on_applied(5, 110.0) == LeaseChange(lapsed=1)
+    assert lease.on_applied(5, 110.0) == LeaseChange(expired_epoch=1)

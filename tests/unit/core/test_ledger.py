@@ -46,7 +46,7 @@ def test_a_book_finds_what_a_store_did(seed: int) -> None:
     found = book.compare(store + [one for one in twice if one in store], 60, ordered=True)
     expected = ({*lost} & {*confirmed}, {*twice} - {*lost}, {*late}, {*store} - {*confirmed})
     for writes, numbers in zip(
-        (found.lost, found.doubled, found.out_of_order, found.unconfirmed), expected, strict=True
+        (found.lost, found.duplicated, found.out_of_order, found.unconfirmed), expected, strict=True
     ):
         assert writes.count == len(numbers)
         assert {one for first, last in writes.numbers for one in range(first, last + 1)} <= numbers
@@ -90,7 +90,7 @@ class Kept:
 
     def end(self) -> tuple[str, AnyReason]:
         result = self.world.finish("t")
-        return result.verdict, result.judged.assertions[0].reason
+        return result.verdict, result.evaluation.assertions[0].reason
 
 
 @pytest.mark.parametrize("leader_lost", [False, True])

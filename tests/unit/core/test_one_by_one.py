@@ -139,7 +139,9 @@ def test_a_fault_that_touches_nothing_has_not_held() -> None:
     shop = Shop(wanted=search({"proxies": ["a", "c"]}))
     for node in shop.nodes.values():
         node.touched = 0
-    assert_reason(shop.ending("inconclusive"), CandidatesTouchedNothing, faults=NameSample.of(["a down", "c down"]))
+    assert_reason(
+        shop.ending("inconclusive"), CandidatesTouchedNothing, faults=NameSample.from_names(["a down", "c down"])
+    )
     assert list(shop.tried) == ["a", "c"]
 
 

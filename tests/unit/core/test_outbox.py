@@ -46,7 +46,7 @@ def test_a_halt_and_a_verdict_are_kept_with_their_reasons() -> None:
     halt(world, "h", "smoke in the room")
     world.must(c.FinishTask(world.term, "t"))
     halted, verdict = notices(world)
-    assert (halted.kind, halted.reason, halted.node, halted.waiting) == (
+    assert (halted.kind, halted.reason, halted.node, halted.pending_receivers) == (
         "halted",
         "smoke in the room",
         "n1",
@@ -60,7 +60,9 @@ def test_the_end_of_a_task_is_told_once() -> None:
     world = told_world("pager")
     world.must(c.SubmitTask("t", orchestration()))
     world.must(
-        c.WindDownTask(world.term, "t", "aborted", Explanation.of(ReasonCategory.NOT_WELL, NoAnswerInTime("shop")))
+        c.WindDownTask(
+            world.term, "t", "aborted", Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoAnswerInTime("shop"))
+        )
     )
     world.must(c.FinishTask(world.term, "t"))
     (notice,) = notices(world)
@@ -69,7 +71,7 @@ def test_the_end_of_a_task_is_told_once() -> None:
         world.result("t").reason,
         ("noAnswerInTime",),
     )
-    assert notice.plain_reason.startswith(CATEGORY_HEADINGS[ReasonCategory.NOT_WELL])
+    assert notice.plain_reason.startswith(CATEGORY_HEADINGS[ReasonCategory.UNHEALTHY_BASELINE])
 
 
 def test_a_revert_that_failed_is_told_once() -> None:
@@ -89,7 +91,7 @@ def test_a_notice_goes_when_each_receiver_has_it() -> None:
     halt(world, "h")
     (key,) = world.state.notices
     world.must(c.NoticesDelivered("chat", [key, "9-9"]))
-    assert notices(world)[0].waiting == ("pager",)
+    assert notices(world)[0].pending_receivers == ("pager",)
     assert world.must(c.NoticesDelivered("chat", [key]))["delivered"] == 0
     world.must(c.NoticesDelivered("pager", [key]))
     assert not world.state.notices
@@ -100,9 +102,9 @@ def test_nothing_waits_for_a_receiver_that_no_node_has_any_more() -> None:
     world.nodes["n2"].incarnation += 1
     world.must(world.registration("n2", notifiers=["chat", "pager"]))
     halt(world, "h")
-    assert notices(world)[0].waiting == ("chat", "pager")
+    assert notices(world)[0].pending_receivers == ("chat", "pager")
     world.must(c.RemoveNode("n2"))
-    assert notices(world)[0].waiting == ("pager",)
+    assert notices(world)[0].pending_receivers == ("pager",)
     world.nodes["n1"].incarnation += 1
     world.must(world.registration("n1"))
     assert not world.state.notices

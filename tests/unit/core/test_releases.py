@@ -62,9 +62,9 @@ def test_a_field_of_a_later_release_is_not_passed_over() -> None:
     data = msgpack.packb([c.VERSION, "resume", {"halts": [], "why": "since we can"}])
     assert machine.apply(CommittedEntry(1, 1, "a:1:1", 0, data))["ok"] is False
     assert machine.applied_index == 0
-    assert "'resume'" in machine.incompatibility
-    assert "why" in machine.incompatibility
-    assert "upgrade this peer" in machine.incompatibility
+    assert "'resume'" in machine.incompatibility_reason
+    assert "why" in machine.incompatibility_reason
+    assert "upgrade this peer" in machine.incompatibility_reason
 
 
 @pytest.mark.parametrize("fields", [{}, [], ["halts"], "halts", 7, None, {"halts": [], 3: 4}])

@@ -28,7 +28,7 @@ from tests.support.reasons import assert_reason
 def target_ends(world: StateMachineDriver) -> None:
     """Every active run notices that something has taken the place of its target."""
     for run in [run for run in world.state.runs.values() if run.status is RunStatus.ACTIVE]:
-        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.REPLACED, [{"touched": 1}]))
+        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
 
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential", "leaderAssigned"])
@@ -66,7 +66,7 @@ def test_room_is_reserved_for_the_runs_on_what_comes_after() -> None:
     world.accept("never", orchestration(steps=(step("one"),)))
     world.accept("again", orchestration(steps=(step("one", retarget=True),)))
     never, again = world.state.tasks["never"], world.state.tasks["again"]
-    assert again.reserved - never.reserved >= limits.MAX_RETARGETS * admission.max_run_bytes(never, 0)
+    assert again.reserved_bytes - never.reserved_bytes >= limits.MAX_RETARGETS * admission.max_run_bytes(never, 0)
 
 
 def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
@@ -131,7 +131,7 @@ def test_pods_under_a_fault_stay_those_of_their_run() -> None:
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1", "n2"), retarget=True)))
     world.pass_time(4)
     run = world.run("t/1/0/n1/1")
-    world.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.REPLACED, [{"touched": 1}]))
+    world.must(RunFinished(str(run.id), "n1", 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
     replace_all(world, "n3")
     assert world.state.tasks["t"].orchestration.steps[0].nodes == ("n2", "n3")
     assert world.finish("t").verdict == "observed"
@@ -218,10 +218,10 @@ def test_pods_that_never_have_a_run_fail_their_step() -> None:
 def test_runs_on_more_and_more_nodes_are_reserved_for() -> None:
     world = StateMachineDriver(6)
     world.accept("t", orchestration("parallel", replace(pod_step("one", "n1"), retarget=True, duration_seconds=60.0)))
-    first = world.state.tasks["t"].reserved
+    first = world.state.tasks["t"].reserved_bytes
     for node in ("n2", "n3", "n4", "n5", "n6"):
         world.pass_time(1)
         target_ends(world)
         replace_all(world, node)
         task = world.state.tasks["t"]
-        assert task.reserved - first >= len(world.state.runs) * admission.max_run_bytes(task, 0)
+        assert task.reserved_bytes - first >= len(world.state.runs) * admission.max_run_bytes(task, 0)

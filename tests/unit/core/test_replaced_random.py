@@ -36,7 +36,7 @@ def experiment(chance: random.Random) -> ResolvedOrchestration:
 def kubernetes_acts(world: StateMachineDriver, chance: random.Random) -> None:
     """Some pods end, and the leader finds others in their place, or in that of any others."""
     for run in [run for run in world.state.runs_of("t") if run.status is RunStatus.ACTIVE and chance.random() < 0.2]:
-        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.REPLACED, [{"touched": 1}]))
+        world.must(RunFinished(str(run.id), run.node, 1, "interrupted", run_reasons.TARGET_REPLACED, [{"touched": 1}]))
     task = world.state.tasks["t"]
     progress = Progress(task, world.state.runs_of("t"))
     if progress.needs_pod_lookup and task.status == "running":

@@ -17,7 +17,7 @@ DUE = START_MS + 60_000
 
 def _scheduled(**changes: Any) -> StateMachineDriver:
     world = StateMachineDriver()
-    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_ms=DUE, **changes)
+    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_due_ms=DUE, **changes)
     world.must(c.SaveSchedule(wanted))
     world.now_ms = DUE
     return world
@@ -32,7 +32,7 @@ def test_whoever_comes_second_starts_nothing() -> None:
     task = world.must(_fire())["task"]
     assert world.do(_fire())["ok"] is False
     assert list(world.state.tasks) == [task]
-    assert world.state.schedules["test"].next_ms == DUE + 60_000
+    assert world.state.schedules["test"].next_due_ms == DUE + 60_000
 
 
 def test_while_its_last_task_is_unfinished_nothing_starts() -> None:
@@ -53,7 +53,7 @@ def test_a_long_task_is_not_forgotten_for_the_times_at_which_nothing_started() -
 def test_whoever_saved_a_schedule_does_not_approve_its_tasks() -> None:
     world = _scheduled()
     careful = orchestration(require_approval=True)
-    world.do(c.SaveSchedule(Schedule("test", careful, ScheduleTiming(cron="* * * * *"), next_ms=DUE)), by="ada")
+    world.do(c.SaveSchedule(Schedule("test", careful, ScheduleTiming(cron="* * * * *"), next_due_ms=DUE)), by="ada")
     task = world.must(_fire(orchestration=careful))["task"]
     assert_refused(world.do(c.ApproveTask(task), by="ada"), "refused", "needs approval from someone other than")
     assert world.do(c.ApproveTask(task), by="grace")["status"] == "pending"
@@ -61,7 +61,7 @@ def test_whoever_saved_a_schedule_does_not_approve_its_tasks() -> None:
 
 def test_a_schedule_starts_nothing_for_somebody_who_may_not_run_experiments_any_more() -> None:
     world = StateMachineDriver()
-    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_ms=DUE)
+    wanted = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_due_ms=DUE)
     for number, name in enumerate(("ada", "grace")):
         world.must(c.CreateToken(f"{number:016x}", name, "operator", bytes(32), 3600))
     world.do(c.SaveSchedule(wanted), by="ada", way=f"token:{0:016x}")

@@ -121,7 +121,12 @@ def passing(found: HeaderPropagation) -> tuple[ProxyReach, ...]:
 
 def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
     """Return the facts of a problem with the header at the proxy `mail` alone."""
-    return {"passing": problem, "header": "baggage", "proxies": NameSample.of(["mail"]), "arrives_nowhere": False}
+    return {
+        "passing": problem,
+        "header": "baggage",
+        "proxies": NameSample.from_names(["mail"]),
+        "arrives_nowhere": False,
+    }
 
 
 @pytest.mark.parametrize(
@@ -164,7 +169,7 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
             {"cells": HELD_CELLS[:4]},
             "passed",
             NotTriedTogether,
-            {"faults": NameSample.of(["stock", "mail"])},
+            {"faults": NameSample.from_names(["stock", "mail"])},
         ),
         (
             {},
@@ -313,9 +318,9 @@ def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool) 
     shop.others = 100, 100
     shop.pass_time(2)
     if over:
-        shop.find(shop.state.tasks["t"].searched.findings, turn=None)
+        shop.find(shop.state.tasks["t"].exploration_progress.findings, turn=None)
     shop.until(lambda: not shop.active())
-    shop.find(shop.state.tasks["t"].searched.findings, turn=None).others = 100, 0
+    shop.find(shop.state.tasks["t"].exploration_progress.findings, turn=None).others = 100, 0
     status, line = shop.ending()
     assert status == "aborted"
     assert line.startswith("failed")
@@ -369,7 +374,7 @@ def test_it_continues_after_a_pause() -> None:
     assert not shop.active()
     shop.must(c.ResumeTask("t"))
     shop.until(shop.active)
-    assert shop.state.tasks["t"].searched.findings.weak_spots == (spot(0),)
+    assert shop.state.tasks["t"].exploration_progress.findings.weak_spots == (spot(0),)
 
 
 @pytest.mark.parametrize(
@@ -378,7 +383,10 @@ def test_it_continues_after_a_pause() -> None:
 )
 def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> None:
     shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=ExplorationEndReason.NONE)
-    assert snapshot.unpack(shop.machine.snapshot()).state.tasks["t"].searched == shop.state.tasks["t"].searched
+    assert (
+        snapshot.unpack(shop.machine.snapshot()).state.tasks["t"].exploration_progress
+        == shop.state.tasks["t"].exploration_progress
+    )
     shop.must(command)
     ended, line = shop.ending()
     assert (ended, shop.result("t").findings.weak_spots) == (status, (spot(0),))
@@ -392,7 +400,7 @@ def test_findings_that_do_not_fit_the_search_or_its_room_are_refused() -> None:
         assert not shop.do(c.RecordFindings(shop.term, "t", wrong))["ok"]
     before = len(shop.machine.snapshot())
     shop.find(Findings(memory=bytes(limits.MAX_FINDINGS_BYTES - 20)))
-    assert 90_000 < len(shop.machine.snapshot()) - before < shop.state.tasks["t"].reserved
+    assert 90_000 < len(shop.machine.snapshot()) - before < shop.state.tasks["t"].reserved_bytes
 
 
 def names(ended: FinishedTask) -> list[list[str]]:
@@ -413,7 +421,7 @@ def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: b
 
 def test_counts_alone_are_written_seldom_if_they_are_many_and_news_at_once() -> None:
     task = SearchCluster().begin().find(ending=ExplorationEndReason.NONE, memory=bytes(40_000)).state.tasks["t"]
-    known = task.searched.findings
+    known = task.exploration_progress.findings
     counted = replace(known, requests=known.requests + 1)
     assert [is_write_due(task, counted, seconds) for seconds in (1, 4, 6)] == [False, False, True]
     for news in ({"failed": 1}, {"turn": 0}, {"weak_spots": (spot(0),)}, {"ending": ExplorationEndReason.BUDGET}):

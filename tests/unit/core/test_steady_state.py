@@ -91,10 +91,10 @@ def test_a_service_that_bears_its_fault_passes_once_it_was_watched_for_a_while_b
     result = world.finish("t")
     assert (result.status, result.verdict) == ("completed", "passed")
     assert result.explanation == Explanation.of(None, FaultsSurvived(slowed("web", 10), "answers", False, 19, 0, 0, 5))
-    assert result.judged.recovered_ms == 0
+    assert result.evaluation.recovered_ms == 0
     assert result.ended_ms - START_MS == pytest.approx((7.5 + 10 + CONFIRMATION_SECONDS) * 1000, abs=1000)
-    (seen,) = result.judged.probes
-    assert (seen.name, seen.bad, seen.unknown) == ("answers", 0, 0)
+    (seen,) = result.evaluation.probes
+    assert (seen.name, seen.failed, seen.not_run) == ("answers", 0, 0)
 
 
 def test_the_step_that_broke_the_service_is_known_at_once_and_stays_known() -> None:
@@ -107,7 +107,7 @@ def test_the_step_that_broke_the_service_is_known_at_once_and_stays_known() -> N
         ),
     )
     result = world.result("t")
-    broke_in = result.judged.broke_in
+    broke_in = result.evaluation.breach
     assert broke_in is not None
     second = next(run for run in result.runs if run.id.step == 1)
     assert broke_in == BreachLocation(1, second.active_ms + broke_in.after_ms, broke_in.after_ms)
@@ -127,7 +127,7 @@ def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
     steps = step("harmless", 30.0), step("gone", 12.0, delay_before_seconds=8.0, faults=(errors,))
     watched(world, steps=steps, steps_in_parallel=True)
     play(world, lambda _: PROBE_FAILED if len(active(world)) > 1 else PROBE_PASSED)
-    failing = ProxyFaultExposure("http_error", NameSample.of(["web"]), about_seconds(6))
+    failing = ProxyFaultExposure("http_error", NameSample.from_names(["web"]), about_seconds(6))
     assert world.result("t").explanation.category is ReasonCategory.STEADY_STATE
     assert_reason(world.result("t").explanation, DuringFaults, exposures=(slowed("web", 14), failing))
     assert_reason(world.result("t").explanation, OutageTooLong)
@@ -139,7 +139,8 @@ def test_of_steps_side_by_side_all_that_were_active_are_named() -> None:
         (
             PROBE_FAILED,
             Explanation.of(
-                ReasonCategory.NOT_WELL, OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.5))
+                ReasonCategory.UNHEALTHY_BASELINE,
+                OutageTooLong(WrongAnswers("answers", 12, 12, STATUS_503), about_seconds(5.5)),
             ),
         ),
         (
@@ -163,7 +164,7 @@ def test_a_service_that_fails_now_and_then_is_not_well() -> None:
     while "t" in world.state.tasks:
         world.answers["answers"] = PROBE_FAILED if world.now_ms % 1000 else PROBE_PASSED
         world.pass_time(0.5)
-    assert world.result("t").explanation.category is ReasonCategory.NOT_WELL
+    assert world.result("t").explanation.category is ReasonCategory.UNHEALTHY_BASELINE
 
 
 def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it_is_well() -> None:
@@ -184,7 +185,7 @@ def test_a_breach_reverts_all_faults_at_once_and_the_service_is_watched_until_it
     assert result.explanation == Explanation.of(
         ReasonCategory.STEADY_STATE, DuringFaults((slowed("web", 6),), outage), later
     )
-    assert result.judged.recovered_ms == pytest.approx(4500, abs=500)
+    assert result.evaluation.recovered_ms == pytest.approx(4500, abs=500)
 
 
 @pytest.mark.parametrize(
@@ -242,7 +243,7 @@ def test_a_service_that_stays_sick_has_failed() -> None:
     assert result.explanation.category is ReasonCategory.STEADY_STATE
     assert_reason(result.explanation, NotRecovered, limit_seconds=20)
     assert_reason(result.explanation, OutageTooLong)
-    assert result.judged.recovered_ms is None
+    assert result.evaluation.recovered_ms is None
 
 
 def test_a_service_that_fails_again_afterwards_is_found() -> None:
@@ -324,7 +325,7 @@ def test_a_task_that_waits_for_others_is_not_blamed_for_their_faults() -> None:
     world.answers["answers"] = PROBE_FAILED
     result = world.finish("t", 10)
     assert (result.status, result.verdict) == ("aborted", "inconclusive")
-    assert result.explanation.category is ReasonCategory.NOT_WELL
+    assert result.explanation.category is ReasonCategory.UNHEALTHY_BASELINE
 
 
 def test_the_time_to_recover_does_not_depend_on_who_asks() -> None:
@@ -336,7 +337,7 @@ def test_the_time_to_recover_does_not_depend_on_who_asks() -> None:
     world.fail("n1")
     result = world.finish("t")
     assert result.verdict == "passed"
-    assert result.judged.recovered_ms == 0
+    assert result.evaluation.recovered_ms == 0
 
 
 def test_a_verdict_says_which_other_tasks_had_faults_at_that_time() -> None:
@@ -347,7 +348,7 @@ def test_a_verdict_says_which_other_tasks_had_faults_at_that_time() -> None:
     world.answers["answers"] = PROBE_FAILED
     result = world.finish("t")
     assert result.verdict == "inconclusive"
-    assert_reason(result.explanation, Confounded, interference=OtherTasksActive(NameSample.of(["other"])))
+    assert_reason(result.explanation, Confounded, interference=OtherTasksActive(NameSample.from_names(["other"])))
 
 
 def remembered(world: StateMachineDriver) -> list[TaskSample]:
@@ -395,7 +396,7 @@ def test_a_service_is_watched_until_its_clients_use_all_their_connections_again(
     while status(world) is not TaskStatus.RECOVERING:
         world.tell("", ClientTrafficSource(), 1, 0, kept=2 if active(world) and max(active(world)) > 1 else 5)
         world.pass_time(1.0)
-    since_ms = world.state.tasks["t"].recovering_ms
+    since_ms = world.state.tasks["t"].recovering_since_ms
     while "t" in world.state.tasks:
         world.tell("", ClientTrafficSource(), 1, 0, kept=5 if world.now_ms - since_ms >= back * 1000 else 2)
         world.pass_time(1.0)

@@ -127,7 +127,7 @@ def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> 
             world.services.on_samples(world.now_ms, world.state, "n1", told)
     result = world.result("t")
     assert result.verdict == "passed"
-    assert result.judged.probes[0].under.bad == 0
+    assert result.evaluation.probes[0].counts_during_faults.bad == 0
 
 
 def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
@@ -246,8 +246,8 @@ def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
     result = play(
         StateMachineDriver(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False)
     )
-    (seen,) = result.judged.probes
-    assert (seen.under.asked, seen.under.bad) == (80, 0)
+    (seen,) = result.evaluation.probes
+    assert (seen.counts_during_faults.asked, seen.counts_during_faults.bad) == (80, 0)
 
 
 _NOBODY = PendingRequests()

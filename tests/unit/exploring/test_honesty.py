@@ -203,12 +203,12 @@ def test_waits_pile_up_however_slow_the_machine_is(usual_ms: float) -> None:
     shop = SimulatedShop(calls, {"GET /": (20, ["front"]), "POST /buy": (20, ["front", "stock"])})
     stage = SearchDriver(shop.exploration(), shop)
     stage.run(10)
-    assert [shop.named((one.fault,)) for one in stage.findings().strains if one.piles_up] == ["stock slow"]
+    assert [shop.named((one.fault,)) for one in stage.findings().strains if one.may_exhaust_pools] == ["stock slow"]
 
 
 def test_a_pair_that_gave_error_pages_is_not_called_never_together() -> None:
-    assert SetEvidence(issued=60, touched=50, is_significant=True).is_unreachable
-    assert not SetEvidence(issued=60, touched=50, is_significant=True, suspicious=2).is_unreachable
+    assert SetEvidence(issued_count=60, touched_count=50, is_significant=True).is_unreachable
+    assert not SetEvidence(issued_count=60, touched_count=50, is_significant=True, suspicious=2).is_unreachable
 
 
 @pytest.mark.parametrize(("usual", "with_fault"), [(0, 7), (5, 7), (5, 0), (5, 5)])

@@ -14,7 +14,7 @@ from raftchaos.errors import RevertFailed
 from raftchaos.faults.base import Host
 from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
 from raftchaos.faults.stress.disk_throttle import DiskThrottle, _CgroupDisk, contains_cgroup, unified_cgroup_path
-from raftchaos.faults.stress.file_descriptors import limit_that_leaves
+from raftchaos.faults.stress.file_descriptors import limit_leaving_free
 from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
@@ -24,7 +24,7 @@ from tests.support.fakes.fake_data_plane import FakeDataPlane
     [(0, {0, 1, 2}, 3), (0, {0, 1, 2, 9}, 3), (2, {0, 1, 2}, 5), (1, {0, 2}, 3), (0, set(), 0), (3, {1}, 4)],
 )
 def test_a_limit_leaves_so_many_numbers(free: int, taken: set[int], limit: int) -> None:
-    assert limit_that_leaves(free, frozenset(taken)) == limit
+    assert limit_leaving_free(free, frozenset(taken)) == limit
     assert len(set(range(limit)) - taken) == free
 
 

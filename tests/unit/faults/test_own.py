@@ -80,7 +80,7 @@ async def test_without_a_lease_of_the_node_it_is_on_and_stands_in_the_journal_fo
     assert bench.proxy.faults == {f"{key}#0@web": ("latency", "web")}
     record = bench.journal.records()[key]
     assert (record.done, record.holder) == (False, f"{os.getpid()} {process_start_time(os.getpid())}")
-    assert bench.own.active_keys() == {key}
+    assert bench.own.types_and_proxies() == {key}
     assert bench.own.affects_target("proxy:web")
     seen = await bench.executor.inventory()
     assert [(one.run, one.fault, one.target, one.mark, one.origin) for one in seen] == [
@@ -88,7 +88,7 @@ async def test_without_a_lease_of_the_node_it_is_on_and_stands_in_the_journal_fo
     ]
     await bench.own.revert(key)
     await bench.own.revert(key)
-    assert (bench.proxy.faults, bench.own.active_keys()) == ({}, set())
+    assert (bench.proxy.faults, bench.own.types_and_proxies()) == ({}, set())
     assert bench.journal.records()[key].done
     assert not bench.own.affects_target("proxy:web")
 
@@ -99,7 +99,7 @@ async def test_it_stays_as_long_as_main_looks_after_it(bench: Bench) -> None:
         bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
         bench.own.wake()
         await asyncio.sleep(0.01)
-    assert bench.own.active_keys() == {key}
+    assert bench.own.types_and_proxies() == {key}
     assert len(bench.proxy.faults) == 1
 
 
@@ -111,7 +111,7 @@ async def test_a_main_that_stood_still_for_too_long_finds_it_over(bench: Bench) 
     with pytest.raises(RaftchaosError):
         await bench.put("another")
     await bench.until(lambda: bench.journal.records()[key].done)
-    assert bench.own.active_keys() == set()
+    assert bench.own.types_and_proxies() == set()
     assert await bench.put("another")
 
 
@@ -130,7 +130,7 @@ async def test_a_halt_takes_it_off_and_refuses_what_is_new(bench: Bench) -> None
 async def test_it_goes_off_with_the_lease_of_the_node_and_may_be_set_without_one(bench: Bench) -> None:
     key = await bench.put()
     bench.own.on_lapsed(1)
-    assert bench.own.active_keys() == set()
+    assert bench.own.types_and_proxies() == set()
     await bench.until(lambda: not bench.proxy.faults)
     assert bench.journal.records()[key].done
     await bench.put()
@@ -142,14 +142,14 @@ async def test_what_is_reverted_by_hand_is_not_on_any_more(bench: Bench) -> None
     with bench.journal.lock(5):
         bench.journal.mark_done(key, (), "command")
     await bench.until(lambda: not bench.proxy.faults)
-    assert bench.own.active_keys() == set()
+    assert bench.own.types_and_proxies() == set()
 
 
 async def test_another_takes_its_place_under_its_record(bench: Bench) -> None:
     key = await bench.put()
     with bench.journal.lock(5):  # nothing is written: what is altered is reverted as before
         await bench.own.replace_all(key, STUCK)
-    assert bench.own.active_keys() == {key}
+    assert bench.own.types_and_proxies() == {key}
     assert bench.proxy.faults == {f"{key}#0@web": ("blackhole", "web")}
     assert [(one.fault, one.mark) for one in await bench.executor.inventory()] == [("blackhole", "")]
     await bench.own.revert(key)
@@ -169,7 +169,7 @@ async def test_what_is_not_altered_is_as_it_was_or_over(
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(type(error)):
         await bench.own.replace_all(key, STUCK)
-    assert bench.own.active_keys() == ({key} if stands else set())
+    assert bench.own.types_and_proxies() == ({key} if stands else set())
     assert list(bench.proxy.faults.values()) == [("latency", "web")] * stands
     assert len(bench.journal.open_records()) == stands
 
@@ -198,7 +198,7 @@ async def test_what_is_over_while_it_is_altered_does_not_come_back(
 async def test_what_cannot_be_put_on_leaves_nothing(bench: Bench) -> None:
     with pytest.raises(RaftchaosError):
         await bench.own.inject("elsewhere", "nowhere", SLOW)
-    assert bench.own.active_keys() == set()
+    assert bench.own.types_and_proxies() == set()
     assert bench.journal.open_records() == []
 
 
@@ -211,7 +211,7 @@ async def test_what_cannot_be_taken_back_is_tried_again(bench: Bench, monkeypatc
 
     monkeypatch.setattr(bench.proxy, "revert", fail)
     await bench.own.revert(key)
-    assert bench.own.active_keys() == set()
+    assert bench.own.types_and_proxies() == set()
     assert bench.own.affects_target("proxy:web")
     assert not bench.journal.records()[key].done
     monkeypatch.setattr(bench.proxy, "revert", revert)
@@ -265,7 +265,7 @@ async def test_a_revert_that_takes_its_time_holds_up_no_renewal_and_no_halt(
         for _ in range(3):
             bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
             await look(bench)
-        assert bench.own.active_keys() == {second}
+        assert bench.own.types_and_proxies() == {second}
         assert len(bench.proxy.faults) == 1
         bench.halted = True
         await look(bench)
@@ -311,7 +311,7 @@ async def test_what_a_new_proxy_does_not_get_is_over_with_all_that_would_follow(
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(ProxyUnavailable):
         await bench.own.reinject("web")
-    assert bench.own.active_keys() == {keys[0]}
+    assert bench.own.types_and_proxies() == {keys[0]}
     assert list(bench.proxy.faults) == [f"{keys[0]}#0@web"]
 
 
@@ -336,7 +336,7 @@ async def test_a_new_proxy_gets_it_again_once_the_proxy_process_is_there(
         await look(bench)
         assert not again.done()
     await again
-    assert bench.own.active_keys() == {key}
+    assert bench.own.types_and_proxies() == {key}
     assert list(bench.proxy.faults) == [f"{key}#0@web"]
 
 

@@ -182,26 +182,26 @@ def found(
 
 
 def test_who_ends_a_process_touches_those_below_it(family: tuple[int, int], in_bank: int, tmp_path: Path) -> None:
-    both = blast_radius.TargetBlastRadius(node=True, pods=frozenset({BANK}))
-    assert found(f"process:{family[1]}") == blast_radius.TargetBlastRadius(pods=frozenset({BANK}))
+    both = blast_radius.TargetBlastRadius(affects_node=True, pod_uids=frozenset({BANK}))
+    assert found(f"process:{family[1]}") == blast_radius.TargetBlastRadius(pod_uids=frozenset({BANK}))
     assert found(f"process:{in_bank}") == both
     file = tmp_path / "pid"
     file.write_text(str(in_bank))
     assert found("processes:all", parameters=ProcessSelection(pid_file=str(file))) == both
-    assert found("command:a", parameters=ProcessSelection(pid_file=str(file))) == both._replace(all_pods=True)
+    assert found("command:a", parameters=ProcessSelection(pid_file=str(file))) == both._replace(affects_all_pods=True)
 
 
 def test_what_nobody_knows_more_about_is_the_whole_node() -> None:
-    whole = blast_radius.TargetBlastRadius(node=True, all_pods=True)
+    whole = blast_radius.TargetBlastRadius(affects_node=True, affects_all_pods=True)
     on_pod = NodeContext("here", (), pods=(CHOSEN,))
     assert found("anything:new") == found("node:worker", on_pod) == whole
-    assert found("anything:new", on_pod) == blast_radius.TargetBlastRadius(pods=frozenset({SHOP}))
+    assert found("anything:new", on_pod) == blast_radius.TargetBlastRadius(pod_uids=frozenset({SHOP}))
     assert found("process:4194305") == blast_radius.TargetBlastRadius()
 
 
 def test_the_network_of_the_node_leads_to_pods() -> None:
     there = found("network:node", parameters=NetworkParameters(hosts=["10.1.0.0/16"]))
-    assert (there.all_pods, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
+    assert (there.affects_all_pods, [str(one) for one in there.addresses]) == (True, ["10.1.0.0/16"])
 
 
 def test_the_hosts_of_a_plug_in_may_be_pods() -> None:
@@ -261,7 +261,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
 
 def asked(what: blast_radius.TargetBlastRadius, **mandate: Any) -> str:
     """Why it may not be touched; "" if it may."""
-    step = ResolvedStep("a", "a", (), 30.0, pods=(CHOSEN,), mandate=Impersonation(**mandate) if mandate else None)
+    step = ResolvedStep("a", "a", (), 30.0, pods=(CHOSEN,), impersonation=Impersonation(**mandate) if mandate else None)
     try:
         authorization.authorize_fault(what, "worker", step)
     except Refused as error:
@@ -270,12 +270,12 @@ def asked(what: blast_radius.TargetBlastRadius, **mandate: Any) -> str:
 
 
 def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server) -> None:
-    bank, shop = (blast_radius.TargetBlastRadius(pods=frozenset({uid})) for uid in (BANK, SHOP))
+    bank, shop = (blast_radius.TargetBlastRadius(pod_uids=frozenset({uid})) for uid in (BANK, SHOP))
     (network,) = blast_radius.host_resolver.split_hosts(["10.1.0.0/16"])[0]
     assert asked(shop) == ""
     for reached in (bank, blast_radius.TargetBlastRadius(addresses=(network,))):
         assert asked(reached) == "the fault would affect the pod bank/db, which does not allow faults"
-    assert "does not list on worker" in asked(blast_radius.TargetBlastRadius(pods=frozenset({"0" * 32})))
+    assert "does not list on worker" in asked(blast_radius.TargetBlastRadius(pod_uids=frozenset({"0" * 32})))
     assert asked(shop, spared=("shop",)) == "the fault would affect the pod shop/web-0, which is protected"
     server.annotations["web-0"] = "disabled"
     for reached in (
@@ -286,21 +286,21 @@ def test_pods_that_do_not_allow_faults_are_left_alone_by_any_name(server: Server
 
 
 def test_a_node_speaks_for_pods_that_say_nothing(server: Server) -> None:
-    whole = blast_radius.TargetBlastRadius(node=True, all_pods=True)
+    whole = blast_radius.TargetBlastRadius(affects_node=True, affects_all_pods=True)
     assert asked(whole) == ""
     assert "bank/db, which is protected" in asked(whole, spared=("bank",))
     server.annotations["bank"] = "disabled"
     assert "bank/db, which does not allow faults" in asked(whole)
-    assert asked(blast_radius.TargetBlastRadius(node=True)) == ""
+    assert asked(blast_radius.TargetBlastRadius(affects_node=True)) == ""
     del server.annotations["worker"]
-    assert asked(blast_radius.TargetBlastRadius(node=True)) == "the node worker does not allow faults"
+    assert asked(blast_radius.TargetBlastRadius(affects_node=True)) == "the node worker does not allow faults"
 
 
 def test_who_has_applied_it_must_be_allowed_to_reach_there(server: Server) -> None:
     server.annotations["bank"] = "enabled"
-    assert asked(blast_radius.TargetBlastRadius(pods=frozenset({SHOP})), user="bob") == ""
-    assert "bob may not create" in asked(blast_radius.TargetBlastRadius(pods=frozenset({BANK})), user="bob")
-    assert "in all namespaces" in asked(blast_radius.TargetBlastRadius(node=True), user="bob")
+    assert asked(blast_radius.TargetBlastRadius(pod_uids=frozenset({SHOP})), user="bob") == ""
+    assert "bob may not create" in asked(blast_radius.TargetBlastRadius(pod_uids=frozenset({BANK})), user="bob")
+    assert "in all namespaces" in asked(blast_radius.TargetBlastRadius(affects_node=True), user="bob")
 
 
 HTTP = {"url": "http://10.1.0.7:8080/orders"}
@@ -330,11 +330,11 @@ def test_so_must_they_for_what_loads_hooks_and_probes_reach(server: Server, asks
     wanted = orchestration(**asks)
     authorization.authorize_requests(Kubernetes(""), wanted)  # whoever submits it answers for it
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in the namespace bank"):
-        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, impersonation=Impersonation("bob")))
     with pytest.raises(Refused, match="confined to the namespace shop"):
-        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation(within="shop")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, impersonation=Impersonation(within="shop")))
     server.may.add("bank")
-    authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+    authorization.authorize_requests(Kubernetes(""), replace(wanted, impersonation=Impersonation("bob")))
 
 
 def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
@@ -352,7 +352,7 @@ def test_every_url_of_a_probe_or_a_load_is_marked_as_a_place() -> None:
 def test_a_probe_that_names_no_place_asks_the_node(server: Server) -> None:
     def asked_by_bob(name: str) -> None:
         wanted = orchestration(steady_state=(ResolvedProbe("a", name, {}, {}),))
-        authorization.authorize_requests(Kubernetes(""), replace(wanted, mandate=Impersonation("bob")))
+        authorization.authorize_requests(Kubernetes(""), replace(wanted, impersonation=Impersonation("bob")))
 
     for name in ("command", "file", "process", "a new one"):
         with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
@@ -365,7 +365,7 @@ def test_a_name_that_leads_nowhere_yet_is_not_asked_for_a_user(server: Server) -
     probe = ResolvedProbe("later", "http", {"url": "http://later.invalid/"}, {})
     with pytest.raises(NotFound, match=r"later\.invalid"):
         authorization.authorize_requests(
-            Kubernetes(""), replace(orchestration(steady_state=(probe,)), mandate=Impersonation("bob"))
+            Kubernetes(""), replace(orchestration(steady_state=(probe,)), impersonation=Impersonation("bob"))
         )
 
 

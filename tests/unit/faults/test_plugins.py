@@ -104,7 +104,7 @@ async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> 
 async def test_what_inject_leaves_running_ends_with_it(stage: Stage) -> None:
     stage.script("inject", "sleep 600 >/dev/null 2>&1 &")
     await stage.inject()
-    token = process_tree.make_token(stage.host.owner, KEY, TARGET)
+    token = process_tree.make_token(stage.host.owner_id, KEY, TARGET)
     assert len(process_tree.stressor_pids(token)) == 1
     await stage.fault.revert(KEY, TARGET)
     assert process_tree.stressor_pids(token) == []

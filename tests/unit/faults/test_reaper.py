@@ -88,7 +88,7 @@ class World:
         return {}
 
     def done_by(self, run: str = RUN) -> str:
-        return self.journal.records()[run].by
+        return self.journal.records()[run].reverted_by
 
     def _child(self, command: list[str]) -> subprocess.Popen[str]:
         child = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)

@@ -73,7 +73,7 @@ def test_what_was_open_is_undone_while_the_disk_hangs_and_marked_when_it_is_back
     assert not hand.other.try_lock(), "main injects nothing before it can know what was reverted"
     hand.go_on()
     with hand.other.lock(HANGS):
-        assert [record.by for record in hand.other.records().values()] == ["reaper", "reaper"]
+        assert [record.reverted_by for record in hand.other.records().values()] == ["reaper", "reaper"]
         assert hand.other.epoch == 1
 
 

@@ -132,7 +132,7 @@ async def test_it_waits_until_the_old_reaper_is_gone_and_takes_over_what_is_open
     assert made.reaper.pid != old[0]
     proxy.refusing = False
     await until(lambda: not journal.open_records())
-    assert journal.records()["t/1/0/a/1"].by == "reaper"
+    assert journal.records()["t/1/0/a/1"].reverted_by == "reaper"
     await made.close()
     journal.close()
 

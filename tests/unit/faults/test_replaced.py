@@ -88,7 +88,7 @@ async def test_a_run_may_be_forgotten_while_another_one_is_looked_at(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: run_reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: run_reasons.TARGET_REPLACED}
     await executor.revert(FIRST)
     executor.close()
 
@@ -114,5 +114,5 @@ async def test_a_fault_that_ended_with_its_pod_goes_on_at_the_next_one(
     running = asyncio.create_task(executor.run())
     await until(lambda: running.done() or bool(executor.early_end_reasons()))
     assert running.cancel(), running.result()
-    assert executor.early_end_reasons() == {FIRST: run_reasons.REPLACED}
+    assert executor.early_end_reasons() == {FIRST: run_reasons.TARGET_REPLACED}
     executor.close()

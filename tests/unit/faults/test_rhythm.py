@@ -134,7 +134,7 @@ class Bench:
         )
         self.permitted = True
         self.troubled = asyncio.Event()
-        self.executor.on_trouble = self.troubled.set
+        self.executor.on_run_state_changed = self.troubled.set
 
     async def trouble(self) -> None:
         """Until there is some. The executor tells of other things in the same way."""

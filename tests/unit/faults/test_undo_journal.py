@@ -39,7 +39,7 @@ def test_what_is_open_and_what_is_done_is_read_by_another_process(tmp_path: Path
     other = UndoJournal(tmp_path)
     assert [record.run for record in other.open_records()] == ["t/1/1/a/1"]
     done = other.records()["t/1/0/a/1"]
-    assert (done.done, done.effects, done.by, list(done.plan)) == (True, ({"touched": 3},), "main", PLAN)
+    assert (done.done, done.effects, done.reverted_by, list(done.plan)) == (True, ({"touched": 3},), "main", PLAN)
 
 
 def test_a_run_is_opened_once_and_done_once(tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_a_run_is_opened_once_and_done_once(tmp_path: Path) -> None:
             journal.record_open("t/1/0/a/1", "continuous", PLAN)
         assert not journal.mark_done("t/1/0/a/1", (), "reaper")
         assert not journal.mark_done("never/1/0/a/1", (), "reaper")
-    assert journal.records()["t/1/0/a/1"].by == "main"
+    assert journal.records()["t/1/0/a/1"].reverted_by == "main"
 
 
 def test_nothing_is_written_without_the_lock(tmp_path: Path) -> None:

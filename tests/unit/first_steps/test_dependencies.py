@@ -11,8 +11,8 @@ from raftchaos.onboarding.dependencies import (
     Dependency,
     Socket,
     find_socket_owners,
+    list_tcp_sockets,
     rank_dependencies,
-    sockets,
 )
 from raftchaos.onboarding.experiments import parse_dependency
 
@@ -98,7 +98,7 @@ def test_the_sockets_of_this_machine() -> None:
     with socket.create_server(("::", 0), family=socket.AF_INET6, dualstack_ipv6=True) as server:
         port = server.getsockname()[1]
         with socket.create_connection(("127.0.0.1", port)), server.accept()[0]:
-            seen = sockets()
+            seen = list_tcp_sockets()
     assert Socket(("::", port), None, os.getpid()) in seen
     ours = [one for one in seen if one.pid == os.getpid()]
     assert ("127.0.0.1", port) in [one.remote for one in ours]

@@ -15,7 +15,7 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.onboarding import preflight
-from raftchaos.onboarding.dependencies import sockets
+from raftchaos.onboarding.dependencies import list_tcp_sockets
 from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 
 
@@ -23,7 +23,7 @@ from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The probes of the faults have tests of their own."""
     monkeypatch.setattr(capabilities, "check_requirement", lambda name: None)
-    monkeypatch.setattr(preflight, "sockets", list)
+    monkeypatch.setattr(preflight, "list_tcp_sockets", list)
 
 
 def found(folder: Path, running: bool = False, **more: str) -> dict[str, Check]:
@@ -40,7 +40,7 @@ def test_a_peer_can_run_where_the_tests_do(tmp_path: Path) -> None:
 
 
 def test_a_port_that_another_program_has_is_told_with_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preflight, "sockets", sockets)
+    monkeypatch.setattr(preflight, "list_tcp_sockets", list_tcp_sockets)
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = format_address(*server.getsockname())
         ports = found(tmp_path, listen=address)["ports"]

@@ -66,7 +66,7 @@ def _written(value: Any, changed: Path | None, path: Path = ()) -> Any:
 def _result(schema: Any, changed: Path | None = None) -> tuple[object, set[str]]:
     """All that the user gets, and the paths that remarks are about."""
     found = import_text(json.dumps(_written(schema, changed)), "x")
-    remarks = [*found.remarks.lost, *found.remarks.decided, *found.remarks.ignored]
+    remarks = [*found.remarks.lost, *found.remarks.approximated, *found.remarks.ignored]
     return (found.documents, remarks), {remark.path for remark in remarks}
 
 

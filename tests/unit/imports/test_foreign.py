@@ -63,7 +63,7 @@ def test_toxics_become_faults() -> None:
     [step] = found.documents[0]["spec"]["steps"]
     expected = {"proxy": "redis", "probability": 0.5, "direction": "upstream", "latencyMs": 1000, "jitterMs": 0}
     assert (step["scenario"], step["parameters"]) == ("latency", expected)
-    assert any("raftchaos proxy add redis 127.0.0.1:1 redis:2" in remark.text for remark in found.remarks.decided)
+    assert any("raftchaos proxy add redis 127.0.0.1:1 redis:2" in remark.text for remark in found.remarks.approximated)
 
 
 @pytest.mark.parametrize(

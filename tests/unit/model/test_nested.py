@@ -52,7 +52,7 @@ def test_it_may_have_steps_of_others_itself_and_a_condition() -> None:
     documents = load_documents("".join(texts), "test.yaml")
     (resolved,) = resolve(documents)
     assert [step.name for step in resolved.steps] == ["first", "x: y: end", "x: z: end"]
-    assert [step.when.of for step in resolved.steps[1:] if step.when] == [1, 1]
+    assert [step.when.step_index for step in resolved.steps[1:] if step.when] == [1, 1]
     assert [one.name for one in referenced_documents(documents[0], documents)] == ["b", "c", "own"]
 
 

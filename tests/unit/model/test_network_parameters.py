@@ -92,7 +92,7 @@ def resolved(parameters: dict[str, Any], safety: str) -> ResolvedOrchestration:
 def test_a_disarmed_net_stands_in_each_step() -> None:
     found = resolved({"interface": "eth0"}, "{disarm: [selfHarm]}")
     (step,) = found.steps
-    assert step.disarm == ("selfHarm",)
+    assert step.disarmed_safety_nets == ("selfHarm",)
     assert unpack(pack(found), ResolvedOrchestration) == found
     with pytest.raises(InvalidDocument, match="selfHarm"):
         resolved({"ports": 80}, "{disarm: [everything]}")

@@ -46,7 +46,7 @@ def test_the_shortest_probe_has_all_defaults() -> None:
         "shop", "http", {**URL, "method": "GET", "verify": True, "keepAlive": False}, {"errorShareBelow": 0.05}
     )
     assert probe.during == tuple(ProbePhase)
-    assert probe.asked_by is SourcePolicy.ONE
+    assert probe.source_nodes is SourcePolicy.ONE
 
 
 def test_every_field_arrives() -> None:
@@ -74,7 +74,7 @@ def test_every_field_arrives() -> None:
     assert probe.parameters == {**said["parameters"], "body": '{"a": 1}', "verify": True, "keepAlive": False}
     assert probe.expect == said["expect"]
     assert probe.during == (ProbePhase.BEFORE, ProbePhase.AFTER)
-    assert probe.asked_by == TargetRule(selector={"zone": "a"})
+    assert probe.source_nodes == TargetRule(selector={"zone": "a"})
     assert (probe.interval_seconds, probe.timeout_seconds, probe.hiccup_seconds) == (0.5, 0.4, 20)
     assert (probe.failure_threshold, probe.success_threshold) == (5, 2)
 

@@ -20,8 +20,8 @@ FAILURE = describe_failure(STATUS_503)
 WRONG = observations.WrongAnswers("shop", 20, 7, STATUS_503)
 SILENT = observations.NoAnswerInTime("shop")
 SILENT_TEXT = "'shop' got no response in time"
-DB = NameSample.of(["db"])
-NODES = NameSample.of(["n1", "n2", "n3"])
+DB = NameSample.from_names(["db"])
+NODES = NameSample.from_names(["n1", "n2", "n3"])
 SLOWED = steady_state.ProxyFaultExposure("latency", DB, 10_000)
 SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
 SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
@@ -90,10 +90,13 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "pods were not ready for 24 s, and containers restarted 2 times: the fault hit the kubelet's probes as "
         "well, which cannot be distinguished over TLS",
     ),
-    (steady_state.OtherTasksActive(NameSample.of(["other"])), "faults of 'other' were active then, or just before"),
+    (
+        steady_state.OtherTasksActive(NameSample.from_names(["other"])),
+        "faults of 'other' were active then, or just before",
+    ),
     (
         steady_state.DuringFaults(
-            (SLOWED, steady_state.NodeFaultExposure(NameSample.of(["process_kill"]), NODES, None)), SILENT
+            (SLOWED, steady_state.NodeFaultExposure(NameSample.from_names(["process_kill"]), NODES, None)), SILENT
         ),
         f"while db was slowed for 10 s and under process_kill on n1, n2 and 1 more, {SILENT_TEXT}",
     ),
@@ -120,7 +123,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         steady_state.NotCheckedDuringFaults(
-            steady_state.ProxyFaultExposure("latency", NameSample.of(["a", "b"]), 1000)
+            steady_state.ProxyFaultExposure("latency", NameSample.from_names(["a", "b"]), 1000)
         ),
         "while a, b were slowed for 1 s, the service was not checked",
     ),
@@ -339,7 +342,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (search.SearchCost(1200, 0), "of 1 200 requests that took part, none failed"),
     (search.EndpointsLeftOut(("GET /a",)), "too rare or failing too often to be searched: GET /a"),
-    (search.NotTriedTogether(NameSample.of(["a", "b"])), "not tried together: a, b"),
+    (search.NotTriedTogether(NameSample.from_names(["a", "b"])), "not tried together: a, b"),
     (search.TrafficSurveyed(1, 10), "observed 1 request in 10 s, without any fault"),
     (search.EntryAbsent("shop"), "the proxy shop did not take part"),
     (search.EntryIdle("shop"), "no request reached the proxy shop: point your clients at it, or add `load`"),

@@ -263,7 +263,7 @@ def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
     """And only one of the two ways has to fit into the deadline."""
     text = CONDITION + "      when: steps.slow.touched > 3 and zone == 'eu-1' and probes['it answers'].bad == 0\n"
     resolved = resolve_experiment(text)
-    assert [(step.name, step.when and (step.when.of, step.when.holds)) for step in resolved.steps] == [
+    assert [(step.name, step.when and (step.when.step_index, step.when.expected_value)) for step in resolved.steps] == [
         ("slow", None), ("errors 0.1", (1, True)), ("errors 0.2", (1, True)), ("resets", (1, False)),
     ]  # fmt: skip
     assert resolved.variables == {"zone": "eu-1"}

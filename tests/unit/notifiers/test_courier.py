@@ -206,7 +206,7 @@ async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> 
         world.halt(3)
         await well.wait(lambda ids: len(ids) == 3)
         leader = world.peers["a"].machine
-        await until(lambda: all(one.waiting == ("deaf",) for one in leader.state.notices.values()))
+        await until(lambda: all(one.pending_receivers == ("deaf",) for one in leader.state.notices.values()))
         assert len(hanging.got) == 1
         assert len(leader.state.notices) == 3
 

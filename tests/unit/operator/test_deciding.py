@@ -59,9 +59,9 @@ DELETED = {**CLAIMED, "deletionTimestamp": "2027-01-15T09:00:00Z"}
         (resource(**{**DELETED, "finalizers": ["another"]}), 1, ReconcileAction.NOTHING),
         (resource(begun(ResourcePhase.RUNNING), **DELETED), 1, ReconcileAction.WITHDRAW),
         (resource(begun(ResourcePhase.SUBMITTING), **DELETED), 1, ReconcileAction.WITHDRAW),
-        (resource(begun(ResourcePhase.COMPLETED), **DELETED), 1, ReconcileAction.RELEASE),
-        (resource({"phase": ResourcePhase.NOT_STARTED}, **DELETED), 1, ReconcileAction.RELEASE),
-        (resource(**DELETED), 1, ReconcileAction.RELEASE),
+        (resource(begun(ResourcePhase.COMPLETED), **DELETED), 1, ReconcileAction.REMOVE_FINALIZER),
+        (resource({"phase": ResourcePhase.NOT_STARTED}, **DELETED), 1, ReconcileAction.REMOVE_FINALIZER),
+        (resource(**DELETED), 1, ReconcileAction.REMOVE_FINALIZER),
     ],
 )
 def test_what_is_done(one: ExperimentResource, age: float, expected: ReconcileAction) -> None:

@@ -61,9 +61,14 @@ def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMoni
 def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     identity = directory.begin_incarnation("a", SystemClock())
-    mine = Node("a", identity.incarnation, identity.directory, "", "")
+    mine = Node("a", identity.incarnation, identity.directory_id, "", "")
     later = replace(mine, incarnation=identity.incarnation + 10**10)  # its clock was ahead
-    for node in (mine, replace(mine, incarnation=1), replace(later, directory="another"), replace(later, name="b")):
+    for node in (
+        mine,
+        replace(mine, incarnation=1),
+        replace(later, data_directory_id="another"),
+        replace(later, name="b"),
+    ):
         ending(directory, Replica(), node).check()
     replica = Replica()
     with pytest.raises(Conflict, match="a later incarnation of a is registered, from a copy of this data directory"):

@@ -123,11 +123,11 @@ async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -
     world = World(tmp_path, voters="ab")
     second = world.identities["b"]
     async with world.running("a", "b"):
-        await until(lambda: second.signer() is not None and world.state.access.identities["b"].trusts)
+        await until(lambda: second.signer() is not None and world.state.access.identities["b"].trusted_fingerprints)
         world.logs["a"].lost.add(CaKeyResponse.__name__)
         new = await rotation(world)
         await until(lambda: new.certificate in second.folder.authorities())
-        await until(lambda: new.fingerprint in world.state.access.identities["a"].trusts)
+        await until(lambda: new.fingerprint in world.state.access.identities["a"].trusted_fingerprints)
         await asyncio.sleep(1.0)
         assert world.state.access.signer != new.fingerprint
         world.logs["a"].lost.clear()

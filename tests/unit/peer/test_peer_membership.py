@@ -22,7 +22,7 @@ from raftchaos.subprocesses.local_peer import free_port
 from tests.support.consensus.virtual_cluster import append_entries
 from tests.support.waiting import until
 
-NEW = StoredIdentity("b", "cluster", member=True, voted=False, directory="new", incarnation=1)
+NEW = StoredIdentity("b", "cluster", has_raft_files=True, was_admitted=False, directory_id="new", incarnation=1)
 NODE = Node("b", 0, "new", "127.0.0.1:1", "127.0.0.1:2")
 
 
@@ -44,7 +44,7 @@ async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_pat
     receive_change(replica, "add", "b")
     assert replica.is_member  # so says what it has of the log: one of its name was, before it was removed
     assert not is_admitted(replica, NEW)
-    replica.nodes = lambda: {"b": replace(NODE, directory="old")}
+    replica.nodes = lambda: {"b": replace(NODE, data_directory_id="old")}
     assert not is_admitted(replica, NEW)
     receive_change(replica, "rem", "b")
     replica.nodes = lambda: {"b": NODE}
@@ -59,7 +59,7 @@ async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_pat
 async def test_one_that_was_let_in_before_is_a_member(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
     receive_change(replica, "add", "b", committed=False)
-    assert is_admitted(replica, replace(NEW, voted=True))
+    assert is_admitted(replica, replace(NEW, was_admitted=True))
     await replica.close()
 
 

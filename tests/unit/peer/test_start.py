@@ -55,7 +55,7 @@ def journal(tmp_path: Path) -> Iterator[UndoJournal]:
 def test_what_was_left_on_is_off_before_the_rest_of_a_peer_begins(tmp_path: Path, journal: UndoJournal) -> None:
     done = start(tmp_path)
     assert done.returncode == 0, done.stderr
-    assert [record.by for record in journal.records().values()] == ["reaper"]
+    assert [record.reverted_by for record in journal.records().values()] == ["reaper"]
 
 
 def test_a_second_peer_leaves_what_the_first_has_on(tmp_path: Path, journal: UndoJournal) -> None:

@@ -41,7 +41,7 @@ class Kept:
         self.world.accept(task, orchestration(steady_state=(probe(),), **wanted))
         self.readings = (TaskSample(task, ProbeSource(0), ProbeSample(self.world.now_ms, ((1, 1),), STATUS_503)),)
         self.files.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
-        self.world.until(lambda: task in self.world.state.finished)
+        self.world.until(lambda: task in self.world.state.finished_tasks)
 
 
 async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) -> None:
@@ -49,9 +49,9 @@ async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) 
     kept.run("t")
     record = await kept.files.read("t")
     assert record is not None
-    assert record.asked is not None
-    assert [run.status for run in record.asked.runs] == ["succeeded"] * 3
-    assert {run.targets for run in record.asked.runs} == {("proxy:web",)}
+    assert record.task_with_runs is not None
+    assert [run.status for run in record.task_with_runs.runs] == ["succeeded"] * 3
+    assert {run.targets for run in record.task_with_runs.runs} == {("proxy:web",)}
     assert record.probes[0].failures[0][1] == STATUS_503
     assert sum(one.requests for one in record.traffic) == 50
     assert await kept.start().read("t") == record
@@ -77,8 +77,8 @@ async def test_a_running_task_is_seen_so_far(tmp_path: Path) -> None:
     kept.files.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
     record = await kept.files.read_unfinished("t", kept.world.now_ms)
     assert record is not None
-    assert record.asked is not None
-    assert {run.status for run in record.asked.runs} == {"active"}
+    assert record.task_with_runs is not None
+    assert {run.status for run in record.task_with_runs.runs} == {"active"}
     assert sum(one.requests for one in record.traffic) == 50
     assert record.probes[0].failures[0][1] == STATUS_503
     assert not (tmp_path / "reports").exists(), "nothing is written before the end"
@@ -104,8 +104,8 @@ async def test_a_url_that_grows_when_its_login_is_hidden_fits_the_record(tmp_pat
     kept.run("t", load=(sent,))
     record = await kept.files.read("t")
     assert record is not None
-    assert record.asked is not None
-    assert (record.asked.task.orchestration.load[0].sends.url or "").startswith("http://(hidden)@shop/x")
+    assert record.task_with_runs is not None
+    assert (record.task_with_runs.task.orchestration.load[0].parameters.url or "").startswith("http://(hidden)@shop/x")
 
 
 async def test_a_record_that_cannot_be_made_does_not_end_the_peer(

@@ -243,7 +243,7 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
 
     def closed() -> bool:
         tallies.extend(tally for _, tally in loads.collect_report().audit_reports)
-        return bool(tallies) and tallies[-1].closed
+        return bool(tallies) and tallies[-1].is_final
 
     for count in (3, 6):
         loads.assign(LoadAssignment(sent, 1e12, {"t/0": kept}))

@@ -285,32 +285,32 @@ def test_what_faults_touched_is_counted_by_endpoint() -> None:
         driver.advance(1.0)
     closed(driver)
     traffic = driver.folding.traffic
-    assert traffic.affected == {"GET /slow": 1}
-    assert traffic.requests["2xx"] == traffic.protocols["http"] == traffic.observed.count == 2
+    assert traffic.affected_by_endpoint == {"GET /slow": 1}
+    assert traffic.requests["2xx"] == traffic.protocols["http"] == traffic.request_latencies.count == 2
     assert slow.effect.delays.count == slow.effect.report()["requests"] == 1
     assert slow.effect.delays.quantile(0.5) == pytest.approx(300, rel=2 * RELATIVE_ERROR)
     changed = EngineDriver([fault("http_error", probability=1.0), fault("bandwidth")])
     changed.client(ask("/bad"))
     changed.advance(10.0)
     closed(changed)
-    assert changed.folding.traffic.affected == {"GET /bad": 1}
+    assert changed.folding.traffic.affected_by_endpoint == {"GET /bad": 1}
 
 
 def test_touched_endpoints_are_bounded_and_make_room_when_they_are_idle() -> None:
     folding, hour = TrafficAggregator(), int(limits.EVENT_NAME_IDLE_TIMEOUT)
     counts = folding.counters_for("p")
     for number in range(limits.MAX_ENDPOINT_SERIES + 5):
-        counts.record_touched(parse_request(ask(f"/{'x' * (number + 1)}")))
+        counts.record_affected(parse_request(ask(f"/{'x' * (number + 1)}")))
     folding.close_second(1_700_000_000, {})
-    assert len(folding.traffic.affected) == limits.MAX_ENDPOINT_SERIES + 1
-    assert folding.traffic.affected["other"] == 5
-    counts.record_touched(parse_request(ask("/x")))
+    assert len(folding.traffic.affected_by_endpoint) == limits.MAX_ENDPOINT_SERIES + 1
+    assert folding.traffic.affected_by_endpoint["other"] == 5
+    counts.record_affected(parse_request(ask("/x")))
     folding.close_second(1_700_000_000 + hour, {})
-    counts.record_touched(parse_request(ask("/new")))
+    counts.record_affected(parse_request(ask("/new")))
     folding.close_second(1_700_000_001 + hour, {})
-    assert folding.traffic.affected["GET /new"] == 1
-    assert folding.traffic.affected["GET /x"] == 2
-    assert len(folding.traffic.affected) == limits.MAX_ENDPOINT_SERIES + 1
+    assert folding.traffic.affected_by_endpoint["GET /new"] == 1
+    assert folding.traffic.affected_by_endpoint["GET /x"] == 2
+    assert len(folding.traffic.affected_by_endpoint) == limits.MAX_ENDPOINT_SERIES + 1
 
 
 @pytest.mark.parametrize(

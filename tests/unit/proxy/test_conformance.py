@@ -58,10 +58,10 @@ async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
     await inject(subject)
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
-    assert await subject.proxy.active_keys() == {"r@web": ("http_error", "web")}
+    assert await subject.proxy.types_and_proxies() == {"r@web": ("http_error", "web")}
     for _ in range(2):
         assert (await subject.proxy.revert("r@web"))["touched"] == 1
-    assert await subject.proxy.active_keys() == {}
+    assert await subject.proxy.types_and_proxies() == {}
     await subject.traffic("r@web")
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
     for _ in range(2):
@@ -73,10 +73,10 @@ async def test_a_fault_gets_other_values_and_counts_on(subject: Subject) -> None
     await inject(subject)
     await subject.traffic("r@web")
     await subject.proxy.inject(FaultSpec("r@web", "http_abort", "web", {}, 2, boot_time() + 60))
-    assert await subject.proxy.active_keys() == {"r@web": ("http_abort", "web")}
+    assert await subject.proxy.types_and_proxies() == {"r@web": ("http_abort", "web")}
     assert (await subject.proxy.effects())["r@web"]["touched"] == 1
     assert (await subject.proxy.revert("r@web"))["touched"] == 1
-    assert await subject.proxy.active_keys() == {}
+    assert await subject.proxy.types_and_proxies() == {}
 
 
 async def test_an_unknown_fault_reverts_to_nothing(subject: Subject) -> None:

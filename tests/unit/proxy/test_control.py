@@ -179,7 +179,7 @@ async def test_what_ends_amid_its_injection_does_not_come_with_the_next_process(
     os.kill(world.process.pid, signal.SIGKILL)
     await until(lambda: not world.process.ready)
     await until(lambda: world.process.ready)
-    assert await world.process.active_keys() == {}
+    assert await world.process.types_and_proxies() == {}
 
 
 async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket_path: Path) -> None:

@@ -21,7 +21,7 @@ from raftchaos.core.explore.messages import (
     TrialToken,
 )
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.explore.baggage import REWRITTEN, TrialHeaderCodec
+from raftchaos.proxy.explore.baggage import ALTERED_TOKEN, TrialHeaderCodec
 from raftchaos.proxy.explore.ingress import ParticipantSelector
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
@@ -120,8 +120,8 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
     for intact in (f"{ours},a=b", f"a=%20 , {ours.replace('=', ' = ')} ;p", encoded, quote(f"a=b,{ours}")):
         assert read(intact) == (77, b"1-12")
     for changed in (ours[:-1], ours[:20], ours.upper(), ours.replace(".77.", ".78."), "raftchaos=redacted"):
-        assert read(changed) is REWRITTEN
-    assert read(trial_token(2**63, 1)) is REWRITTEN  # no report could be read with such a number
+        assert read(changed) is ALTERED_TOKEN
+    assert read(trial_token(2**63, 1)) is ALTERED_TOKEN  # no report could be read with such a number
     assert read(trial_token(77, 1, seed=8)) is None
     assert reader.read(parse_request(get(f"Referer: /?a,{ours}", target=f"/?a,{ours}"))) is None
 
@@ -175,13 +175,17 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
         driver.client(get(*lines, target=target))
         driver.service(OK)
     seen = exchange(entry, assignment([0], endpoint="GET /cart/{id}", first=9), NOW)
-    assert ([one.trial_number for one in seen.outcomes], seen.unused) == ([1, 2], (3, 4))
+    assert ([one.trial_number for one in seen.outcomes], seen.unused_trial_numbers) == ([1, 2], (3, 4))
     assert seen.endpoints == (NonParticipantCounts("GET /", 1, 0),)
     driver.advance(limits.TRIAL_LIFETIME)
     driver.client(get(target="/cart/4"))
     driver.service(response(b"", 503))
     seen = exchange(entry, None, driver.now)
-    assert (seen.outcomes, seen.unused, seen.endpoints) == ((), (9,), (NonParticipantCounts("GET /cart/{id}", 1, 1),))
+    assert (seen.outcomes, seen.unused_trial_numbers, seen.endpoints) == (
+        (),
+        (9,),
+        (NonParticipantCounts("GET /cart/{id}", 1, 1),),
+    )
     assert driver.cell().proxies["p"].requests == 5, "all but the one with a fault"
 
 

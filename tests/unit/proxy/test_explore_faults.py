@@ -63,7 +63,7 @@ def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
         assert is_intact_echo(wire.unary(baggage=baggage), b"q")
     seen = exchange(fault, None, NOW)
     assert (seen.proxies[0].trial_numbers, seen.proxies[0].grpc_calls) == ((1, 2, 5, 5, 1, 2), 6)
-    assert [(one.fault, one.changed) for one in seen.injected] == [(1, 2)]
+    assert [(one.fault, one.effect_count) for one in seen.injection_counts] == [(1, 2)]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
 def test_it_is_told_that_a_fault_has_left_a_request_as_it_was(idle: Any) -> None:
     fault = explore("stock", idle)
     assert ask(connection(fault), f"baggage: {trial_token(1, 0)}") == OK
-    assert exchange(fault, None, NOW).injected == (InjectionCounts(0, 0, 1),)
+    assert exchange(fault, None, NOW).injection_counts == (InjectionCounts(0, 0, 1),)
 
 
 def test_what_is_counted() -> None:
@@ -200,7 +200,7 @@ def test_a_turn_lasts_as_long_as_deals_name_it() -> None:
     assert fault.active_parts(NOW) == parts
     redis.client(SET)
     assert (redis.sent[UPSTREAM], redis.sent[DOWNSTREAM][:1]) == (b"", b"-")
-    assert exchange(fault, None, NOW).injected == (InjectionCounts(0, 1, 0),)
+    assert exchange(fault, None, NOW).injection_counts == (InjectionCounts(0, 1, 0),)
     over = NOW + limits.TRIAL_LIFETIME
     assert (fault.next_switch_at(NOW), fault.active_parts(over)) == (pytest.approx(over), parts[:1])
     assert exchange(fault, Assignment(global_fault=0), over).global_fault is None, "it was interrupted"

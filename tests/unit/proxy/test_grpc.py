@@ -327,7 +327,7 @@ def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
     cell = counted(wire)
     assert cell.counts["endpoint"] == {"POST /bad/Get": (1, 1), "POST /slow/Get": (1, 0)}
     assert cell.latencies["POST /slow/Get"].quantile(0.5) == pytest.approx(500, rel=0.02)
-    assert wire.driver.folding.traffic.affected == {"POST /bad/Get": 1, "POST /slow/Get": 1}
+    assert wire.driver.folding.traffic.affected_by_endpoint == {"POST /bad/Get": 1, "POST /slow/Get": 1}
     assert delay.effect.delays.quantile(0.5) == pytest.approx(500, rel=0.02)
 
 

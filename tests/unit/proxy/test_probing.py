@@ -31,7 +31,7 @@ def request(target: str = "/ready?full=1", agent: str = "kube-probe/1.36") -> by
 def sparing(kind: str, **parameters: object) -> TrafficFault:
     """A fault in a pod."""
     made = fault(kind, **parameters)
-    made.spared_probes = PROBES
+    made.exempt_probes = PROBES
     return made
 
 

@@ -133,7 +133,7 @@ async def _answer_after_a_removal() -> bytes:
     service = await asyncio.start_server(echo, "127.0.0.1", 0)
     sock = listen_on("127.0.0.1:0")
     address = sock.getsockname()
-    await plane.add_proxy(ProxySpec("pod", "{}:{}".format(*address), "localhost:1", through=True), sock)
+    await plane.add_proxy(ProxySpec("pod", "{}:{}".format(*address), "localhost:1", is_transparent=True), sock)
     proxy = plane.proxies["pod"]
     proxy.upstream = service.sockets[0].getsockname()  # the kernel has not turned the connection here
     plane.inject(FaultSpec("late", "latency", "pod", {"latencyMs": 600_000}, 1, plane.clock.boot() + 60))

@@ -62,7 +62,7 @@ def test_a_fault_that_is_off_stays_in_the_table() -> None:
 
 def test_a_process_that_was_started_amid_a_pulse_goes_on_with_it() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
-    spec = FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": PULSE}, 1, 1000.0, began=100.0)
+    spec = FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": PULSE}, 1, 1000.0, first_injected_at=100.0)
     assert unpack(pack(spec), FaultSpec) == spec
     table.replace_all([spec], ["web"], 104.0)
     assert table.faults_on("web", 104.0) == []

@@ -13,7 +13,7 @@ from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.catalog_text import describe_missed_traffic
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.protocols.http1.framing import UNFOLLOWED_OTHER
+from raftchaos.proxy.protocols.http1.framing import UNPARSED_OTHER_COUNTER
 from raftchaos.proxy.protocols.http1.parser import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
@@ -260,7 +260,7 @@ def test_a_run_keeps_each_reason() -> None:
         AmbiguousLengthError.counter,
         AmbiguousLineEndingError.counter,
         HeadTooLongError.counter,
-        UNFOLLOWED_OTHER,
+        UNPARSED_OTHER_COUNTER,
     ):
         assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "it would be dropped without a word"
         assert describe_missed_traffic({reason: 3}).startswith("could not parse 3 requests after ")

@@ -76,12 +76,12 @@ def test_who_uploads_does_not_wait(size: int) -> None:
     exchange(driver)
     for _ in range(2 * LATE):
         driver.client(b"x" * size)
-        assert second(driver).waiting.oldest < limits.LATE_REQUEST_SECONDS
+        assert second(driver).waiting.oldest_age_seconds < limits.LATE_REQUEST_SECONDS
     driver.passing.catch_up()
     for _ in range(2 * LATE):
         driver.engine.on_spliced(UPSTREAM, 1 << 20)  # in the kernel
-        assert second(driver).waiting.oldest < limits.LATE_REQUEST_SECONDS
-    assert waits(driver).oldest >= limits.LATE_REQUEST_SECONDS
+        assert second(driver).waiting.oldest_age_seconds < limits.LATE_REQUEST_SECONDS
+    assert waits(driver).oldest_age_seconds >= limits.LATE_REQUEST_SECONDS
 
 
 def test_a_service_that_greets_may_be_silent_later_but_not_at_first() -> None:

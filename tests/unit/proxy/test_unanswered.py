@@ -42,7 +42,7 @@ def test_the_oldest_open_request_is_reported_with_its_age() -> None:
         *(PendingRequests(1, float(age)) for age in range(1, len(seconds))),
         PendingRequests(1, limits.LATE_REQUEST_SECONDS),
     ]
-    assert driver.folding.traffic.oldest == limits.LATE_REQUEST_SECONDS
+    assert driver.folding.traffic.oldest_pending_seconds == limits.LATE_REQUEST_SECONDS
     driver.service(OK + OK)
     assert second(driver).waiting == PendingRequests(0, 0.0)
 
@@ -58,10 +58,10 @@ def test_a_request_waits_once_its_client_has_said_all_of_it() -> None:
     assert second(driver).waiting == PendingRequests(1, 1.0)
     wire = GrpcDriver()
     stream = wire.begin("/log/Write")
-    assert [second(wire.driver).waiting.oldest for _ in range(9)] == [0.0] * 9
+    assert [second(wire.driver).waiting.oldest_age_seconds for _ in range(9)] == [0.0] * 9
     wire.client.end_stream(stream)
     wire.pump()
-    assert [second(wire.driver).waiting.oldest for _ in range(2)] == [1.0, 2.0]
+    assert [second(wire.driver).waiting.oldest_age_seconds for _ in range(2)] == [1.0, 2.0]
 
 
 def test_a_client_that_leaves_amid_its_request_was_not_answered() -> None:
@@ -83,7 +83,7 @@ def test_a_request_whose_client_leaves_unanswered_has_failed_once(faults: list[o
     driver.eof(UPSTREAM)
     cells = [second(driver) for _ in range(4)]
     assert sum(cell.counts.get("type", {}).get("request", (0, 0))[1] for cell in cells) == 1
-    assert cells[-1].waiting.oldest == 0, "nobody waits any more"
+    assert cells[-1].waiting.oldest_age_seconds == 0, "nobody waits any more"
     assert driver.over is None
     driver.engine.on_abort()
     assert second(driver).events == 0
@@ -94,7 +94,7 @@ def test_a_client_that_only_ends_its_direction_is_answered() -> None:
     driver.client(ASK)
     driver.eof(UPSTREAM)
     cells = [second(driver) for _ in range(4)]
-    assert cells[-1].waiting.oldest == 4, "however long that takes"
+    assert cells[-1].waiting.oldest_age_seconds == 4, "however long that takes"
     driver.service(OK)
     cells += [second(driver) for _ in range(2)]
     assert [told(cell) for cell in cells] == [(0, 0, 0)] * 4 + [(1, 0, 1), (0, 0, 0)]

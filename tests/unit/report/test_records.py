@@ -99,11 +99,13 @@ def test_a_record_has_no_secrets_of_loads() -> None:
     )
     task = experiment_reports.task("loaded")
     wanted = replace(task.orchestration, load=(ResolvedLoad("shoppers", sends),))
-    asked = build_record("n", "1", TaskWithRuns(replace(task, orchestration=wanted), ()), START_MS, (), ()).asked
+    asked = build_record(
+        "n", "1", TaskWithRuns(replace(task, orchestration=wanted), ()), START_MS, (), ()
+    ).task_with_runs
     assert asked is not None
     (load,) = asked.task.orchestration.load
-    assert (load.sends.url, load.sends.headers) == ("http://(hidden)@shop/", {"Cookie": "(hidden)"})
-    assert (load.sends.body, load.sends.requests_per_second) == ("(hidden)", 5.0)
+    assert (load.parameters.url, load.parameters.headers) == ("http://(hidden)@shop/", {"Cookie": "(hidden)"})
+    assert (load.parameters.body, load.parameters.requests_per_second) == ("(hidden)", 5.0)
 
 
 def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:

@@ -154,8 +154,8 @@ def test_a_search_without_requests_says_so() -> None:
 
 def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
     task = exploration_report(replace(FINDINGS, cells=())).task
-    assert "not settled" in str(Task.of(task).findings)
-    assert "not settled" not in str(Task.of(replace(task, shed=("cells",))).findings)
+    assert "not settled" in str(Task.from_view(task).findings)
+    assert "not settled" not in str(Task.from_view(replace(task, shed=("cells",))).findings)
 
 
 def test_every_form_has_the_findings_as_text_only() -> None:
@@ -167,7 +167,7 @@ def test_every_form_has_the_findings_as_text_only() -> None:
     assert "--experiment 1" in page.text
     assert "1. **prices down + catalogue down** breaks \\</script\\>" in render_reports(report, form="markdown")
     assert json.loads(render_reports(report, form="json"))["search"]["weakSpots"][0]["number"] == 1
-    assert "weak spot 1: prices down + catalogue down" in Task.of(report.task).findings[1]
+    assert "weak spot 1: prices down + catalogue down" in Task.from_view(report.task).findings[1]
 
 
 def test_junit_has_a_case_for_each_finding() -> None:

@@ -254,7 +254,7 @@ def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, met
 def test_what_is_wanted_and_what_is_there_stand_side_by_side(
     source: FakeMetricsSource, metrics: MetricsExporter
 ) -> None:
-    source.fault_look = DriftReport(
+    source.drift_report = DriftReport(
         (
             ObservedFault("r", "latency", "proxy:a", True, ""),
             ObservedFault("r", "latency", "proxy:b", True, ObservedFault.MISSING),
@@ -275,11 +275,14 @@ def test_what_is_wanted_and_what_is_there_stand_side_by_side(
 
 def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.traffic = TrafficTotals(
-        affected={"GET /a": 3}, rate_limited=2, observed=LogHistogram(), injected=LogHistogram()
+        affected_by_endpoint={"GET /a": 3},
+        rate_limited=2,
+        request_latencies=LogHistogram(),
+        injected_delays=LogHistogram(),
     )
     for latency_ms in (3.0, 300.0, 300.0):
-        source.traffic.observed.add(latency_ms)
-    source.traffic.injected.add(299.0)
+        source.traffic.request_latencies.add(latency_ms)
+    source.traffic.injected_delays.add(299.0)
     source.traffic.protocols["tls"] = 4
     found = scrape(metrics)
     assert found[key("raftchaos_latency_observed_seconds_bucket", le="0.005")] == 1
@@ -388,7 +391,7 @@ def test_leaders_that_take_over_are_counted(
 def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounters) -> None:
     source = large_cluster_source(limits.MAX_NODES, limits.MAX_FINISHED_TASKS, RUNNING)
     for number in range(limits.MAX_ENDPOINT_SERIES):
-        source.traffic.affected[f"GET /{number}"] = 1
+        source.traffic.affected_by_endpoint[f"GET /{number}"] = 1
     source.traffic.operations = [
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]

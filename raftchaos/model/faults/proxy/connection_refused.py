@@ -19,7 +19,7 @@ class ConnectionRefusedParameters(ConnectionFaultParameters):
     """
 
     # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
-    unseen: Annotated[bool, INTERNAL] = False
+    close_immediately: Annotated[bool, INTERNAL] = False
 
     # If the proxy stopped listening, connections would go straight to the pod. For pods, use `packet_reject`.
     supports_pods = False

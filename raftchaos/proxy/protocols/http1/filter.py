@@ -179,7 +179,7 @@ class Http1Filter(Http1Tracker):
             if reply is not None:
                 exchange.local_reply, exchange.local_reply_at = reply
                 exchange.replying_toxic = toxic
-                exchange.touched = True
+                exchange.is_affected = True
                 self.pending_replies += 1
                 self._requests.paused = exchange.request_complete and exchange.local_reply_at > 0
                 return
@@ -193,7 +193,7 @@ class Http1Filter(Http1Tracker):
         parsed_head = exchange.head if direction == UPSTREAM else (exchange.response or exchange.head)
         if not parsed_head.well_formed:
             for toxic in edits:
-                toxic.on_not_http("unchanged")
+                toxic.on_unsupported_traffic("unchanged")
             return head
         if direction == UPSTREAM:
             body = request_body(exchange.head)
@@ -203,7 +203,7 @@ class Http1Filter(Http1Tracker):
             if body is None and exchange.head.method != "HEAD":
                 body = FixedLengthBody(0)  # The server sent no body, but a fault may add one.
         editor = MessageEditor(list(edits.values()), body)
-        exchange.touched = True
+        exchange.is_affected = True
         if exchange.editors is None:
             exchange.editors = [None, None]
         exchange.editors[direction] = editor
@@ -373,7 +373,7 @@ class Http1Filter(Http1Tracker):
             self._drop_failed_filter()
             for toxic in self._all_toxics:
                 if toxic.acts_on_calls:
-                    toxic.on_not_http("skipped_not_http")
+                    toxic.on_unsupported_traffic("skipped_not_http")
 
     def _upgrade(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
         """Switch protocols, and forward the data that the client has already sent in the new one."""
@@ -398,7 +398,7 @@ class Http1Filter(Http1Tracker):
         client_data = self._stop_parsing_http(direction, data)
         if not self.unparsed_counter:
             for toxic in self._all_toxics:
-                toxic.on_not_http(self.non_http_counter)
+                toxic.on_unsupported_traffic(self.non_http_counter)
         self._pass_toxics_to_filter(now, out)
         if direction == DOWNSTREAM:
             self._observe_non_http(UPSTREAM, client_data, now)
@@ -410,7 +410,7 @@ class Http1Filter(Http1Tracker):
         count = len(REQUEST_LINES.findall(data))
         if count:
             for toxic in self._all_toxics:
-                toxic.on_not_http(self.unparsed_counter, count)
+                toxic.on_unsupported_traffic(self.unparsed_counter, count)
 
     def record_delivered(self, now: float) -> None:
         """Record the exchanges whose responses have been sent to the client completely."""
@@ -422,8 +422,8 @@ class Http1Filter(Http1Tracker):
 
     def _count_if_affected(self, exchange: Exchange) -> None:
         """Count the request as affected if a fault acted on it, or on all bytes of the connection."""
-        if exchange.touched or self._has_byte_toxic:
-            self._stats.current_second.record_touched(exchange.head)
+        if exchange.is_affected or self._has_byte_toxic:
+            self._stats.current_second.record_affected(exchange.head)
 
     def on_close(self) -> None:
         """Record the unfinished exchanges of a closed connection, and release its references."""

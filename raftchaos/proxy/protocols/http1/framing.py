@@ -36,7 +36,7 @@ HEAD: Final = "head"
 BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION_PREFIX: Final = b"HTTP/1."
-UNFOLLOWED_OTHER: Final = "unfollowed_other"
+UNPARSED_OTHER_COUNTER: Final = "unfollowed_other"
 """The name of the effect counter for requests that are not parsed because they follow data that is not HTTP."""
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 
@@ -63,6 +63,7 @@ class Exchange:
         "continue_sent",
         "editors",
         "head",
+        "is_affected",
         "local_reply",
         "local_reply_at",
         "number",
@@ -73,7 +74,6 @@ class Exchange:
         "sampled",
         "started_at",
         "status",
-        "touched",
         "trial_toxic",
     )
 
@@ -99,7 +99,7 @@ class Exchange:
         """The head of the final response, once it is complete."""
         self.status = 0
         """The status that the client receives, or 0 while it is unknown."""
-        self.touched = False
+        self.is_affected = False
         """Whether a fault replies to, changes or delays the exchange."""
         self.editors: list[MessageEditor | None] | None = None
         """For each direction, the editor that applies the faults' changes to the message."""
@@ -206,7 +206,7 @@ class RequestReader:
                 )
             except HttpParseError as error:
                 self.unparsable = True
-                self.unparsable_counter = error.counter or (UNFOLLOWED_OTHER if self.count else "")
+                self.unparsable_counter = error.counter or (UNPARSED_OTHER_COUNTER if self.count else "")
                 continue
             if fragment is None:
                 self.buffer = data[position:]
@@ -354,7 +354,7 @@ class ResponseReader:
                 continue
             if not self.queue or self.queue[0].local_reply is not None:
                 self.unparsable = True
-                self.unparsable_counter = UNFOLLOWED_OTHER
+                self.unparsable_counter = UNPARSED_OTHER_COUNTER
                 continue
             try:
                 fragment, position = (
@@ -362,7 +362,7 @@ class ResponseReader:
                 )
             except HttpParseError as error:
                 self.unparsable = True
-                self.unparsable_counter = error.counter or UNFOLLOWED_OTHER
+                self.unparsable_counter = error.counter or UNPARSED_OTHER_COUNTER
                 continue
             if fragment is None:
                 self.buffer = data[position:]

@@ -139,13 +139,13 @@ class Http1Tracker:
         self._protocol_notes += ((protocol, counter),)
         for toxic in self._all_toxics:
             if toxic.protocol == protocol:
-                toxic.on_not_http(counter)
+                toxic.on_unsupported_traffic(counter)
 
     def replay_protocol_notes(self, toxic: Toxic) -> None:
         """Report the earlier protocol notes to a toxic that has just been attached."""
         for protocol, counter in self._protocol_notes:
             if toxic.protocol == protocol:
-                toxic.on_not_http(counter)
+                toxic.on_unsupported_traffic(counter)
 
     def exclude_from_stats(self) -> None:
         """Leave this connection out of all statistics, because it does not come from a real client."""

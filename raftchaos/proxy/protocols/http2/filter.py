@@ -147,7 +147,7 @@ class Http2Filter(ProtocolFilter):
                     stream.sampled, status, self._now - stream.started_at
                 )
             if stream.action is not None:
-                self.stats.current_second.record_touched(stream.head)
+                self.stats.current_second.record_affected(stream.head)
 
     # ---- Applying toxics
 

@@ -213,7 +213,7 @@ class KafkaFilter(RequestResponseFilter):
                 if (next_change := toxic.change_request(header, change.request)) is None:
                     continue
             except ProtocolError:
-                toxic.on_not_http("unfollowed_kafka")
+                toxic.on_unsupported_traffic("unfollowed_kafka")
                 continue
             change = next_change
             if change.rewrite_response:
@@ -273,7 +273,7 @@ class KafkaFilter(RequestResponseFilter):
                 response = rewrite(response, now)
         except ProtocolError:
             for toxic in self._toxics_for_api(pending.request.key):
-                toxic.on_not_http("unfollowed_kafka")
+                toxic.on_unsupported_traffic("unfollowed_kafka")
         return response
 
     def _take_local_responses(self, now: float) -> bytes:

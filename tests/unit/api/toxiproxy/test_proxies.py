@@ -12,7 +12,7 @@ from msgspec import convert
 
 from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.api.toxiproxy.collection import ProxyCollection
-from raftchaos.api.toxiproxy.metrics import exposition
+from raftchaos.api.toxiproxy.metrics import render_metrics
 from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Conflict, ProxyUnavailable
@@ -186,7 +186,7 @@ async def test_proxies_have_any_name_and_keep_it(api: ToxiproxyApiDriver, tmp_pa
     assert set((await api.call("GET", "/proxies"))[1]) == set(NAMES)
     assert all(is_proxy_name(name) for name in api.node.names())
     again = ProxyManager(tmp_path, control=api.proxy)
-    assert {record.called for record in again.records_without_stats()} == set(NAMES)
+    assert {record.toxiproxy_name for record in again.records_without_stats()} == set(NAMES)
     for name in NAMES:
         assert (await api.call("DELETE", f"/proxies/{quote(name, safe='')}"))[0] == 204
     assert api.node.names() == ()
@@ -226,9 +226,9 @@ async def test_a_proxy_that_a_task_uses_stays_as_it_is(api: ToxiproxyApiDriver) 
 async def test_a_proxy_is_known_as_that_of_a_caller_once_he_has_moved_it(api: ToxiproxyApiDriver) -> None:
     await api.node.add("db", "127.0.0.1:0", "db.test:5432")
     assert (await api.call("PATCH", "/proxies/db", {"enabled": False}))[0] == 200
-    assert [one.called for one in api.node.records_without_stats()] == [""]
+    assert [one.toxiproxy_name for one in api.node.records_without_stats()] == [""]
     assert (await api.call("PATCH", "/proxies/db", {"upstream": UPSTREAM_ADDRESS, "enabled": True}))[0] == 200
-    assert [one.called for one in api.node.records_without_stats()] == ["db"]
+    assert [one.toxiproxy_name for one in api.node.records_without_stats()] == ["db"]
     assert (await api.call("POST", "/proxies", {"name": "db", "upstream": UPSTREAM_ADDRESS}))[0] == 409
 
 
@@ -278,8 +278,10 @@ async def test_nor_can_his_toxics_read_or_redirect_it(api: ToxiproxyApiDriver, t
 
 
 def test_metrics_name_proxies_as_their_callers_do_with_labels_in_toxiproxy_s_order() -> None:
-    record = ProxyRecord("my-proxy-1", "[::]:1", UPSTREAM_ADDRESS, ProxyStatistics(bytes_up=5), called='my "proxy"')
-    line, *others = (line for line in exposition([record]).splitlines() if not line.startswith("#"))
+    record = ProxyRecord(
+        "my-proxy-1", "[::]:1", UPSTREAM_ADDRESS, ProxyStatistics(bytes_up=5), toxiproxy_name='my "proxy"'
+    )
+    line, *others = (line for line in render_metrics([record]).splitlines() if not line.startswith("#"))
     assert [sample.rpartition(" ")[2] for sample in others] == ["0", "0", "0"]
     labels = f'direction="upstream",listener="[::]:1",proxy="my \\"proxy\\"",upstream="{UPSTREAM_ADDRESS}"'
     assert line == f"toxiproxy_proxy_received_bytes_total{{{labels}}} 5"
