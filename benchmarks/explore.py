@@ -208,7 +208,7 @@ def main() -> None:
     rows = [
         [str(count), name, *row([searched(SEARCHES[name], count, seed, seconds) for seed in seeds], seconds)]
         for count in options.dependencies
-        for name in options.replaces_all
+        for name in options.only
     ]
     show(machine(), table(heads, rows))
 

@@ -111,7 +111,7 @@ class Node:
 
     def _toxics(self) -> int:
         try:
-            (answer,) = call_all(self.peer.data / "proxy", [{"do": "active"}], timeout=30)
+            (answer,) = call_all(self.peer.data / "proxy", [{"operation": "active"}], timeout=30)
         except RaftchaosError:
             return 0  # a process that is gone bears none
         return len(answer)

@@ -246,14 +246,14 @@ async def run(arguments: argparse.Namespace) -> None:
             if arguments.first:
                 for pid in (os.getpid(), service, *(way.process.pid for way in places if way.process)):
                     weigh(pid, FIRST)
-            found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.replaces_all)
+            found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.only)
         async with encrypted([sys.executable, __file__, "--serve", "--certificate"]) as places:
             wanted = measurements_of_tls(places, arguments.seconds)
-            found |= await measured(wanted, arguments.rounds, arguments.replaces_all)
-        raft = None if arguments.replaces_all else await beside_raft(port, 1000, RAFT_SECONDS)
+            found |= await measured(wanted, arguments.rounds, arguments.only)
+        raft = None if arguments.only else await beside_raft(port, 1000, RAFT_SECONDS)
     others = [f"times {name}" for name in names if name != "raftchaos"]
     tables = [table(["", "", *names, *others], rows(found, names))] if found else []
-    if not arguments.replaces_all or any(words in FOLLOWED for words in arguments.replaces_all):
+    if not arguments.only or any(words in FOLLOWED for words in arguments.only):
         found[FOLLOWED] = by_protocol(arguments.rounds)
         costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in found[FOLLOWED].items()]
         tables.append(table([FOLLOWED, "us", "us more in a cluster"], costs))

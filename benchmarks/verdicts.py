@@ -173,7 +173,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=2000)
     parser.add_argument("--only", choices=tables, help="one of the tables")
     options = parser.parse_args()
-    for name in [options.replaces_all] if options.replaces_all else tables:
+    for name in [options.only] if options.only else tables:
         print(f"{tables[name](options.runs)}\n", flush=True)
     show(machine(), "")
 

@@ -229,7 +229,7 @@ def main(arguments: list[str]) -> None:
     chosen = parser.parse_args(arguments)
     result = {}
     for number, (name, make) in enumerate(KINDS.items()):
-        if not name.startswith(chosen.replaces_all):
+        if not name.startswith(chosen.only):
             continue
         tally, quiet = Tally(), Tally()
         for seed in range(chosen.seed, chosen.seed + chosen.series // (2 if "minute" in name else 1)):

@@ -218,7 +218,10 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         current_step=0 if steps_omitted else max(started_step_numbers, default=0),
         progress=1.0,
         failed_steps=tuple(step.name for step in task.steps if step.status in FAILED_STATUSES),
-        nodes={name: NodeOutcome(**asdict(node)) for name, node in task.nodes.items()},
+        nodes={
+            name: NodeOutcome(node.outcome, node.reason, node.runs, node.affected_count, node.effects)
+            for name, node in task.nodes.items()
+        },
         outcomes=task.outcomes,
         nodes_omitted=task.nodes_omitted,
         service=_service_outcome(task.evaluation),

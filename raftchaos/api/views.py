@@ -6,7 +6,6 @@ import functools
 from collections.abc import Iterator, Mapping
 from typing import TypedDict
 
-from msgspec.structs import asdict
 
 from raftchaos._version import VERSION
 from raftchaos.core.fsm.results import join_names
@@ -166,8 +165,6 @@ def _node_view(
     name = node.name
     quorum = replica.quorum
     is_observer = node.name in replica.observers
-    # The node's `troubles` field is left out, because the verdicts of tasks already report those problems.
-    node_fields = {field: value for field, value in asdict(node).items() if field != "troubles"}
     if name in quorum.voters:
         role = "voter"
     elif is_observer:
@@ -175,7 +172,23 @@ def _node_view(
     else:
         role = ""
     return NodeView(
-        **node_fields,
+        # The node's incidents are left out, because the verdicts of tasks already report them.
+        name=name,
+        incarnation=node.incarnation,
+        directory=node.data_directory_id,
+        raft_address=node.raft_address,
+        api_address=node.api_address,
+        status=node.status,
+        drained=node.drained,
+        labels=node.labels,
+        capabilities=node.capabilities,
+        proxies=node.proxies,
+        called=node.recently_used_proxies,
+        version=node.version,
+        failed_index=node.failed_index,
+        reasons=node.reasons,
+        notifiers=node.notifiers,
+        environment=node.environment,
         role=role,
         leader=name == replica.leader,
         voter=name in quorum.voters,

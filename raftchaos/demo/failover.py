@@ -67,6 +67,6 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
 def _has_fault(data_dir: Path) -> bool:
     """Return whether a peer's data plane, queried directly, has an active fault. Return False if it is stopped."""
     try:
-        return bool(call_all(data_dir / "proxy", [{"do": "hello"}])[0]["faults"])
+        return bool(call_all(data_dir / "proxy", [{"operation": "hello"}])[0]["faults"])
     except ProxyUnavailable:
         return False

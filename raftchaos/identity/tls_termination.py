@@ -116,7 +116,7 @@ class TlsTermination:
         self.context = _create_context()
         """The context for the listener. It remains the same object across reloads."""
         self.context.sslobject_class = type(
-            "_Watched", (RejectionDetectingSSLObject,), {"distrusted": staticmethod(on_rejected)}
+            "_BoundSSLObject", (RejectionDetectingSSLObject,), {"on_rejected": staticmethod(on_rejected)}
         )
         self.context.sni_callback = _record_server_name
         self.refresh()

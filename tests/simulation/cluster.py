@@ -127,10 +127,10 @@ class Cluster:
         if proxy is not None and not proxy.dead and not proxy.runs:
             raise TimeoutError("the proxy process does not answer")
         gone = proxy is None or proxy.dead
-        effects = {run: {} if proxy is None or gone else proxy.drop(run) for run in request["what"]}
-        for run in request["what"]:
+        effects = {run: {} if proxy is None or gone else proxy.drop(run) for run in request["argument"]}
+        for run in request["argument"]:
             machine.ended(run, "the reaper")
-        return None if gone else {"answer": effects}
+        return None if gone else {"result": effects}
 
     def _file_identity(self, descriptor: int) -> str:
         path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))

@@ -206,7 +206,7 @@ _TRANSLATORS: Final[dict[str, Callable[[Mapping[str, int]], Translation]]] = {
 }
 
 DISABLING_FAULTS: Final = (
-    RequestedFault("connection_refused", {"unseen": True}),
+    RequestedFault("connection_refused", {"closeImmediately": True}),
     RequestedFault("blackhole", {"closeAfterMs": 0.001, "direction": "both"}),
 )
 """The faults of a disabled proxy: new connections are refused, and open ones are closed at once."""

@@ -209,7 +209,7 @@ function Preview({ preview }) {
   for (const step of preview.steps) {
     const from = begin + step.delayBeforeSeconds;
     begin = from + step.durationSeconds;
-    if (step.stage && step.stage.of === steps.at(-1)?.stage?.of)
+    if (step.stage && step.stage.searchName === steps.at(-1)?.stage?.searchName)
       steps.at(-1).last = step; // one search, one row
     else steps.push({ ...step, from });
   }
@@ -231,7 +231,7 @@ function Preview({ preview }) {
         {steps.map((step, place) => (
           <li key={place}>
             <div class="head">
-              <strong>{step.last ? step.stage.of : step.name}</strong>
+              <strong>{step.last ? step.stage.searchName : step.name}</strong>
               <span class="soft">
                 {step.last
                   ? `a search: ${span(step.durationSeconds)} for each strength, ${span(preview.deadlineSeconds)} at most`

@@ -23,7 +23,7 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
     """Halt the cluster and wind down all tasks. Repeating an active or lifted halt's ID changes nothing."""
     if not 0 < len(command.id.encode()) <= limits.MAX_TASK_ID_LENGTH:
         return results.refuse(results.USAGE, f"invalid halt id, expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes")
-    if command.id in transaction.lifted:
+    if command.id in transaction.lifted_halts:
         return results.ok(id=command.id, lifted=True)
     if command.id in transaction.halts:
         return results.ok(id=command.id, existing=True)
@@ -48,9 +48,9 @@ def resume(transaction: Transaction, command: commands.Resume) -> CommandResult:
     lifted = sorted({name for name in command.halts if name in transaction.halts})
     for name in lifted:
         transaction.halts.drop(name)
-        transaction.lifted.put(name, None)
-    while len(transaction.lifted) > limits.MAX_LIFTED_HALTS:
-        transaction.lifted.drop(next(iter(transaction.lifted)))
+        transaction.lifted_halts.put(name, None)
+    while len(transaction.lifted_halts) > limits.MAX_LIFTED_HALTS:
+        transaction.lifted_halts.drop(next(iter(transaction.lifted_halts)))
     if lifted:
         transaction.emit(EventType.RESUMED, {"halts": lifted, "remaining": len(transaction.halts)})
     return results.ok(lifted=lifted[:_MAX_LISTED_HALTS], remaining=sorted(transaction.halts)[:_MAX_LISTED_HALTS])

@@ -234,8 +234,8 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
     revoke_node(transaction, node.name, node.data_directory_id)
-    for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
-        transaction.unreverted.drop(key)
+    for key in sorted(key for key, run in transaction.unreverted_runs.items() if run.node == node.name):
+        transaction.unreverted_runs.drop(key)
     for key in sorted(transaction.runs):
         run = transaction.runs[key]
         if run.node == node.name and run.status is RunStatus.PLANNED:
@@ -305,8 +305,8 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
             transaction.transition_run(
                 run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.PEER_RESTARTED
             )
-    for key in sorted(key for key, run in transaction.unreverted.items() if run.node == node.name):
-        transaction.unreverted.drop(key)
+    for key in sorted(key for key, run in transaction.unreverted_runs.items() if run.node == node.name):
+        transaction.unreverted_runs.drop(key)
 
 
 def _updated_troubles(node: Node, now_ms: int, new_incident: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:

@@ -49,8 +49,8 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     for task_id in unfinished:
         _halt_task(transaction, task_id)
     nodes = tuple(sorted(transaction.nodes))
-    for run in sorted(transaction.unreverted):
-        transaction.unreverted.drop(run)
+    for run in sorted(transaction.unreverted_runs):
+        transaction.unreverted_runs.drop(run)
     for name in nodes:
         transaction.nodes.drop(name)
     outbox.drop_unknown_receivers(transaction)

@@ -153,7 +153,7 @@ def run_active(transaction: Transaction, command: commands.RunActive) -> Command
 def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
     """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
     run = _find_run(transaction, command.run)
-    unreverted_run = None if (run_id := _parse_run_id(command.run)) is None else transaction.unreverted.get(run_id)
+    unreverted_run = None if (run_id := _parse_run_id(command.run)) is None else transaction.unreverted_runs.get(run_id)
     if run is None and unreverted_run is None:
         return _run_not_found(command.run)
     reported_run = run if run is not None else unreverted_run
@@ -277,7 +277,7 @@ def _record_late_revert(
     transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
 ) -> CommandResult:
     """Record that a failed revert has now succeeded. The run leaves the blast radius, but its task stays failed."""
-    transaction.unreverted.drop(unreverted_run.id)
+    transaction.unreverted_runs.drop(unreverted_run.id)
     if run is not None:
         cleared = replace(run, targets=())
         transaction.runs.put(run.id, cleared)

@@ -156,7 +156,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the resumed runs ({extra_bytes} more bytes)"
         )
-    transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved=task.reserved_bytes + extra_bytes)
+    transaction.transition_task(task, command.kind, TaskStatus.PAUSED, reserved_bytes=task.reserved_bytes + extra_bytes)
     stop_runs(transaction, task.id, command.kind, run_reasons.PAUSED)
     return results.ok(task=task.id, status=str(TaskStatus.PAUSED))
 
@@ -175,7 +175,7 @@ def resume_task(transaction: Transaction, command: commands.ResumeTask) -> Comma
     if task.status is not TaskStatus.PAUSED:
         return _already_ending(task)
     status = TaskStatus.RUNNING if task.started_ms else TaskStatus.PENDING
-    transaction.transition_task(task, command.kind, status, resting_ms=transaction.context.wall_ms)
+    transaction.transition_task(task, command.kind, status, awaiting_health_since_ms=transaction.context.wall_ms)
     return results.ok(task=task.id, status=str(status))
 
 
@@ -352,8 +352,8 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
         task,
         command.kind,
         TaskStatus.RECOVERING,
-        recovering_ms=faults_ended_ms,
-        judged=abridge_evaluation(command.evaluation),
+        recovering_since_ms=faults_ended_ms,
+        evaluation=abridge_evaluation(command.evaluation),
     )
     return results.ok(task=task.id)
 
@@ -381,7 +381,7 @@ def wind_down(
         final = task.final_status
         explanation = task.explanation
     transaction.transition_task(
-        task, cause, TaskStatus.REVERTING, final=final, explanation=abridge_explanation(explanation)
+        task, cause, TaskStatus.REVERTING, final_status=final, explanation=abridge_explanation(explanation)
     )
     stop_runs(transaction, task.id, cause, run_reason)
 
@@ -423,7 +423,7 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
         transaction.runs.drop(run.id)
     outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
     key = f"{outcome}/{task.orchestration.mode}"
-    transaction.completed.put(key, transaction.completed.get(key, 0) + 1)
+    transaction.outcome_counts.put(key, transaction.outcome_counts.get(key, 0) + 1)
     _trim_history(transaction)
     return conclusion.status
 

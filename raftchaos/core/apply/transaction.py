@@ -93,12 +93,12 @@ class Transaction:
     """The encoded summaries of finished tasks."""
     retired_task_hashes: CopyOnWriteDict[bytes, None]
     """The hashed IDs of the tasks that were evicted from `finished_tasks`."""
-    unreverted: CopyOnWriteDict[RunId, Run]
+    unreverted_runs: CopyOnWriteDict[RunId, Run]
     """The runs whose faults could not be reverted."""
     halts: CopyOnWriteDict[str, HaltRecord]
-    lifted: CopyOnWriteDict[str, None]
+    lifted_halts: CopyOnWriteDict[str, None]
     """The IDs of recently lifted halts."""
-    completed: CopyOnWriteDict[str, int]
+    outcome_counts: CopyOnWriteDict[str, int]
     """The number of finished tasks by outcome and mode."""
     notices: CopyOnWriteDict[str, Notice]
     schedules: CopyOnWriteDict[str, Schedule]

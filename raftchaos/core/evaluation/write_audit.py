@@ -34,7 +34,7 @@ _REPORT_DELAY_SECONDS: Final = 5.0
 """The time that a node's result may take to reach the leader."""
 _FIRST_WRITE_TIMEOUT_MS: Final = 10_000
 """The longest wait for the first confirmed write of a load."""
-_FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "doubled", "outOfOrder": "out_of_order"}
+_FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "duplicated", "outOfOrder": "out_of_order"}
 
 
 def read_timeout_seconds(orchestration: ResolvedOrchestration) -> float:

@@ -186,7 +186,7 @@ class UndoPass:
 
     def _revert_on_data_plane(self, path: str, keys: list[str]) -> dict[str, dict[str, int]] | RevertFailed:
         try:
-            response = self._request(path, {"id": 1, "do": "revert", "what": keys})
+            response = self._request(path, {"id": 1, "operation": "revert", "argument": keys})
         except (OSError, ValueError) as error:
             reason = str(error) or type(error).__name__
             return RevertFailed(f"the proxy process at {path} does not respond: {reason}")
@@ -196,7 +196,7 @@ class UndoPass:
             return RevertFailed(f"the proxy process could not revert {', '.join(keys[:3])}: {response['error']}")
         return {
             str(key): {str(name): int(count) for name, count in dict(effect).items()}
-            for key, effect in dict(response["answer"]).items()
+            for key, effect in dict(response["result"]).items()
         }
 
     def _request(self, path: str, request: dict[str, Any]) -> dict[str, Any] | None:

@@ -50,7 +50,7 @@ def call_all(
                 response = send_request(sock, {**request, "id": request_id}, deadline)
                 if response.get("error") is not None:
                     raise Refused(str(response["error"]))
-                results.append(response["answer"])
+                results.append(response["result"])
     except (OSError, FrameError) as error:
         is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
         message = f"cannot query the proxy process at {path}: {error}"

@@ -67,7 +67,7 @@ class ControlServer:
         self._client_slots = asyncio.Semaphore(_MAX_CLIENTS)
         methods = {name.removeprefix("_do_"): getattr(self, name) for name in dir(self) if name.startswith("_do_")}
         self._handlers: dict[str, tuple[Callable[[Any, list[int]], Awaitable[HandlerResult]], Any]] = {
-            name: (method, get_type_hints(method)["what"]) for name, method in methods.items()
+            name: (method, get_type_hints(method)["argument"]) for name, method in methods.items()
         }
 
     async def run(self) -> None:
@@ -163,67 +163,67 @@ class ControlServer:
             self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan_timeout, self.stop)
 
     # ---- Operations (see "The control protocol" in DESIGN.md). `_do_NAME` handles the operation NAME, and the
-    # annotation of `what` is the type to which the argument is decoded. Descriptors that a handler leaves in `fds` are
+    # annotation of `argument` is the type to which the argument is decoded. Descriptors that a handler leaves in `fds` are
     # closed.
 
-    async def _do_hello(self, what: str | None, fds: list[int]) -> HandlerResult:
+    async def _do_hello(self, argument: str | None, fds: list[int]) -> HandlerResult:
         table = self._data_plane.fault_table
         proxies = [proxy.spec for proxy in self._data_plane.proxies.values()]
         return ProcessInfo(os.getpid(), VERSION, proxies, table.lease_end, table.keys()), []
 
-    async def _do_lease(self, what: LeaseExtension, fds: list[int]) -> HandlerResult:
-        self._data_plane.extend_lease(what.end, what.lease)
+    async def _do_lease(self, argument: LeaseExtension, fds: list[int]) -> HandlerResult:
+        self._data_plane.extend_lease(argument.end, argument.lease)
         return None, []
 
-    async def _do_add_proxy(self, what: ProxySpec, fds: list[int]) -> HandlerResult:
+    async def _do_add_proxy(self, argument: ProxySpec, fds: list[int]) -> HandlerResult:
         if len(fds) != 1:
             raise UsageError(f"received {len(fds)} file descriptors, expected one (the listening socket)")
         sock = listening_socket(fds[0])
         fds.clear()
-        return await self._data_plane.add_proxy(what, sock), []
+        return await self._data_plane.add_proxy(argument, sock), []
 
-    async def _do_remove_proxy(self, what: str, fds: list[int]) -> HandlerResult:
-        await self._data_plane.remove_proxy(what)
+    async def _do_remove_proxy(self, argument: str, fds: list[int]) -> HandlerResult:
+        await self._data_plane.remove_proxy(argument)
         return None, []
 
-    async def _do_take_sockets(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_take_sockets(self, argument: None, fds: list[int]) -> HandlerResult:
         proxies = self._data_plane.proxies
         return list(proxies), [proxy.sock.fileno() for proxy in proxies.values()]
 
-    async def _do_set_faults(self, what: list[FaultSpec], fds: list[int]) -> HandlerResult:
-        return self._data_plane.set_faults(what), []
+    async def _do_set_faults(self, argument: list[FaultSpec], fds: list[int]) -> HandlerResult:
+        return self._data_plane.set_faults(argument), []
 
-    async def _do_inject(self, what: FaultSpec, fds: list[int]) -> HandlerResult:
-        self._data_plane.inject(what)
+    async def _do_inject(self, argument: FaultSpec, fds: list[int]) -> HandlerResult:
+        self._data_plane.inject(argument)
         return None, []
 
-    async def _do_revert(self, what: list[str], fds: list[int]) -> HandlerResult:
-        return self._data_plane.revert(what), []
+    async def _do_revert(self, argument: list[str], fds: list[int]) -> HandlerResult:
+        return self._data_plane.revert(argument), []
 
-    async def _do_effects(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_effects(self, argument: None, fds: list[int]) -> HandlerResult:
         return self._data_plane.fault_table.effects(), []
 
-    async def _do_active(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_active(self, argument: None, fds: list[int]) -> HandlerResult:
         return self._data_plane.fault_table.types_and_proxies(), []
 
-    async def _do_forget(self, what: str, fds: list[int]) -> HandlerResult:
-        self._data_plane.fault_table.forget(what)
+    async def _do_forget(self, argument: str, fds: list[int]) -> HandlerResult:
+        self._data_plane.fault_table.forget(argument)
         return None, []
 
-    async def _do_exchange(self, what: TrialExchange, fds: list[int]) -> HandlerResult:
-        return self._data_plane.exchange(what.key_prefix, what.assignment, what.sent_at), []
+    async def _do_exchange(self, argument: TrialExchange, fds: list[int]) -> HandlerResult:
+        return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
 
-    async def _do_cells(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
         return Telemetry(
             *self._data_plane.take_buckets(),
             self._log_buffer.drain(),
             self._data_plane.aggregator.traffic.to_builtins(),
         ), []
 
-    async def _do_stats(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_stats(self, argument: None, fds: list[int]) -> HandlerResult:
         return self._data_plane.stats(), []
 
-    async def _do_shutdown(self, what: None, fds: list[int]) -> HandlerResult:
+    async def _do_shutdown(self, argument: None, fds: list[int]) -> HandlerResult:
         # The delay lets the response go out.
         asyncio.get_running_loop().call_later(limits.CONTROL_RETRY_DELAY, self.stop)
         return None, []

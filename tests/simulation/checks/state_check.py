@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
-UNTOLD = ("orchestration", "directory", "term", "judged")
+UNTOLD = ("orchestration", "directory", "term", "evaluation")
 
 
 class StateCheck:
@@ -97,11 +97,11 @@ def _told(command: c.Command, result: dict[str, Any]) -> str:
     if isinstance(command, c.RegisterNode):
         fields = {"node": command.name, "incarnation": command.incarnation}
     if isinstance(command, c.FinishTask):
-        fields["judged"] = to_plain(command.evaluation)
+        fields["evaluation"] = to_plain(command.evaluation)
     if isinstance(command, c.WindDownTask):
         fields["reason"] = describe_explanation(fields.pop("explanation"))
     if isinstance(command, c.RecordStepEvaluation):
-        fields["doubt"] = describe(command.inconclusive_reason)
+        fields["inconclusiveReason"] = describe(command.inconclusive_reason)
     shown = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
     return f"{command.kind} {shown[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

@@ -59,14 +59,14 @@ class FakeProxyProcess:
                     connection.sendall(struct.pack(">I", len(payload)) + payload)
 
     def _answer(self, request: dict[str, Any]) -> dict[str, Any] | None:
-        self.asked += request["what"]
+        self.asked += request["argument"]
         if self.silent:
             return None
         if self.refusing:
             return {"id": request["id"], "error": "cannot"}
-        self.on.difference_update(request["what"])
+        self.on.difference_update(request["argument"])
         return {
             "id": request["id"],
             "error": None,
-            "answer": {key: {"touched": 5, "bytes": 100} for key in request["what"]},
+            "result": {key: {"touched": 5, "bytes": 100} for key in request["argument"]},
         }

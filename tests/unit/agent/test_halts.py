@@ -19,7 +19,7 @@ from raftchaos.records.formats import HALTS, Format
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
 from tests.support.waiting import until
 
-OPERATOR = {"name": "ci", "role": "operator", "address": "", "way": "socket"}
+OPERATOR = {"name": "ci", "role": "operator", "address": "", "authMethod": "socket"}
 
 
 @pytest.fixture

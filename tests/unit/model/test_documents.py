@@ -144,7 +144,7 @@ def test_every_field_at_work_arrives() -> None:
                 "parameters": {},
                 "expect": {"above": 40.0},
                 "during": ["before", "chaos"],
-                "askedBy": "targets",
+                "sourceNodes": "targets",
                 "intervalSeconds": 5.0,
             }
         ],

@@ -94,7 +94,7 @@ async def test_a_socket_may_have_a_path_that_is_too_long_for_the_kernel(tmp_path
     await process.start()
     try:
         assert is_listening(path)
-        assert control_protocol.call_all(path, [{"do": "hello"}])[0]["pid"] == process.pid
+        assert control_protocol.call_all(path, [{"operation": "hello"}])[0]["pid"] == process.pid
         with UndoPass() as undo:
             assert undo.revert_on_proxies([{"socket": str(path), "key": "none"}]) == [{}]
     finally:
@@ -109,7 +109,7 @@ GARBAGE = {
     "not a map": struct.pack(">I", 1) + b"\x01",
     "a pickle": b"\x80\x04\x95" + b"x" * 100,
     "half a frame": struct.pack(">I", 100) + b"x",
-    "no number": encode({"do": "hello"}),
+    "no number": encode({"operation": "hello"}),
     "depth": struct.pack(">I", 100_000) + b"\x91" * 100_000,
     "random": random.Random(1).randbytes(5000),
 }
@@ -204,7 +204,7 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
 
 def test_the_blocking_client_says_when_nobody_listens(tmp_path: Path) -> None:
     with pytest.raises(ProxyUnavailable) as caught:
-        control_protocol.call_all(tmp_path / "none.sock", [{"do": "hello"}])
+        control_protocol.call_all(tmp_path / "none.sock", [{"operation": "hello"}])
     assert caught.value.details["gone"] is True
 
 

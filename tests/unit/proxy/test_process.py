@@ -164,7 +164,7 @@ async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
         "import sys, time; from pathlib import Path; from raftchaos.proxy.control import protocol\n"
         "end = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0\n"
         "fault = dict(key='r', fault='http_error', proxy='web', parameters={}, seed=1, leaseEnd=end)\n"
-        "protocol.call_all(Path(sys.argv[1]), [dict(do='hello', what='main'), dict(do='inject', what=fault)])\n"
+        "protocol.call_all(Path(sys.argv[1]), [dict(operation='hello', argument='main'), dict(operation='inject', argument=fault)])\n"
         "print('ready', flush=True); time.sleep(60)\n"
     )
     child = await asyncio.create_subprocess_exec(

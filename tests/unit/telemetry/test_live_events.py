@@ -15,7 +15,7 @@ from raftchaos.core.stats.counters import Meter
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.telemetry.live_events import LiveEvents
 
-BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "way": "token:abc"}
+BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "authMethod": "token:abc"}
 
 
 @pytest.fixture
