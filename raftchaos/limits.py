@@ -111,6 +111,8 @@ MAX_RESULT_TEXT_LENGTH: Final = 1_024
 MAX_PENDING_NOTICES: Final = 256
 """Beyond this many undelivered notices, the oldest is dropped and counted."""
 MAX_NOTICE_REASON_BYTES: Final = 256
+MAX_NOTICE_EXPLANATION_BYTES: Final = 512
+"""The encoded size of the reasons in the notice of a verdict."""
 MAX_NOTIFIERS: Final = 8
 """The receivers with distinct names in one cluster."""
 NOTICE_TIMEOUT: Final = 10.0

@@ -1,6 +1,7 @@
 """The bodies and the signature of notification requests.
 
-A notice produces the same body on every attempt and on every leader. Only the signature's timestamp differs.
+A notice produces the same body on every attempt and on every leader of the same release. Only the signature's
+timestamp differs.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from raftchaos.core.fsm.notices import Notice, NoticeKind
+from raftchaos.model.reasons.base import Abridged
+from raftchaos.model.reasons.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
 SIGNATURE_HEADER: Final = "Raftchaos-Signature"
@@ -25,7 +28,8 @@ def global_notice_id(cluster: str, notice: Notice) -> str:
 
 def describe_notice(notice: Notice) -> str:
     """Return a one-sentence description of a notice."""
-    reason_suffix = f": {notice.plain_reason or notice.reason}" if notice.reason else ""
+    reason = notice.reason or describe_explanation(notice.explanation, plain=True)
+    reason_suffix = f": {reason}" if reason else ""
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
@@ -47,8 +51,11 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "node": notice.node,
         "status": notice.status,
         "verdict": notice.verdict,
-        "reason": notice.reason,
-        "reasonCodes": notice.reason_codes,
+        "reason": notice.reason or describe_explanation(notice.explanation),
+        "reasonCodes": [
+            reason.original_code if isinstance(reason, Abridged) else reason.code
+            for reason in notice.explanation.reasons
+        ],
         "by": notice.caller_name,
     }
     return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")

@@ -9,7 +9,6 @@ at least once, always with the same ID. Notices are kept only for the receivers 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,14 +18,10 @@ from raftchaos.core.fsm import task_summary
 from raftchaos.core.fsm.commands import NoticesDelivered
 from raftchaos.core.fsm.notices import Notice, NoticeKind
 from raftchaos.core.fsm.results import CommandResult, clip, ok
-from raftchaos.model.reasons.base import Abridged
-from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.core.fsm.truncation import abridge_explanation
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.runs import RunStatus
-
-_MAX_REASON_CODES: Final = 4  # This bounds the size of a notice. Later reasons only add context.
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -47,9 +42,8 @@ def enqueue_notices(transaction: Transaction) -> None:
     for event, kind in important_events:
         notice = _build_notice(event, kind, names)
         if kind is NoticeKind.VERDICT:
-            notice = _with_explanation(
-                notice, task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
-            )
+            explanation = task_summary.decode_summary(transaction.finished_tasks[event.task]).explanation
+            notice = replace(notice, explanation=abridge_explanation(explanation, limits.MAX_NOTICE_EXPLANATION_BYTES))
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
@@ -95,6 +89,8 @@ def _notice_kind(event: Event) -> NoticeKind | None:
 
 def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
     data = event.data
+    # The reason in a verdict's event is a sentence of this release, which must stay out of the replicated state.
+    reason = "" if kind is NoticeKind.VERDICT else str(data["reason"])
     return Notice(
         id=f"{event.index}-{event.number}",
         kind=str(kind),
@@ -104,18 +100,7 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         node=event.node,
         status="" if kind is NoticeKind.HALTED else str(data["to"]),
         verdict=str(data.get("verdict", "")),
-        reason=clip(str(data["reason"]), limits.MAX_NOTICE_REASON_BYTES),
+        reason=clip(reason, limits.MAX_NOTICE_REASON_BYTES),
         caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         pending_receivers=names,
-    )
-
-
-def _with_explanation(notice: Notice, explanation: Explanation) -> Notice:
-    return replace(
-        notice,
-        plain_reason=clip(describe_explanation(explanation, plain=True), limits.MAX_NOTICE_REASON_BYTES),
-        reason_codes=tuple(
-            reason.original_code if isinstance(reason, Abridged) else reason.code
-            for reason in explanation.reasons[:_MAX_REASON_CODES]
-        ),
     )

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.records.record import Count, Record
 
 
@@ -34,14 +35,13 @@ class Notice(Record, frozen=True):
     """The status of the run or task, or empty for a halt."""
     verdict: str
     reason: str
+    """The reason for a halt, or the error of a failed revert. Empty for a verdict."""
     caller_name: str
     """The name of the caller that caused the event, or empty if a peer did."""
     pending_receivers: tuple[str, ...]
     """The sorted names of the receivers that are not known to have received the notice."""
-    plain_reason: str = ""
-    """The reason for a verdict in plain language, without keywords. Empty for other kinds of notices."""
-    reason_codes: tuple[str, ...] = ()
-    """The codes of the reasons for a verdict, the main reason first."""
+    explanation: Explanation = Explanation()
+    """The reasons for a verdict, which are worded on delivery. Empty for other kinds of notices."""
 
     @property
     def position(self) -> tuple[int, int]:

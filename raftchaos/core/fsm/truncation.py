@@ -1,36 +1,49 @@
 """Bound the size of reasons (structured explanations of a result) before they enter the replicated state.
 
 Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
-task. A reason that exceeds its limit is replaced by an `Abridged` reason, which keeps the original's code and the start
-of its text.
+task. A reason that exceeds its limit first has its strings truncated. If it is still too large, it is replaced by an
+`Abridged` reason, which keeps only its code.
+
+This module runs while commands are applied, so its results must be identical on every peer. It therefore never turns a
+reason into a sentence: another release may word that sentence differently.
 """
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
-from msgspec.structs import replace
+from msgspec import Struct
+from msgspec.structs import asdict, replace
 
 from raftchaos import limits
 from raftchaos.core.fsm.results import clip
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
-from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.records.record import pack
 
-_FRAMING_BYTES: Final = 24
-"""The space reserved for the length prefix of a text, and for the category and array headers of an explanation."""
+_MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH
+"""Strings are never truncated below this size, so that the names of probes, steps and nodes stay intact."""
+_STRING_LIMIT_STEP_BYTES: Final = 32
+"""The amount by which the limit for strings is lowered each time that a reason still does not fit."""
 
 OptionalReason = TypeVar("OptionalReason", bound=AnyReason | None)
 
 
 def abridge_explanation(explanation: Explanation, max_bytes: int = limits.MAX_TASK_REASONS_BYTES) -> Explanation:
-    """Return an explanation whose encoding has at most `max_bytes`."""
+    """Return an explanation whose encoding has at most `max_bytes`.
+
+    Earlier reasons are more important, so they get the space first. Reasons for which no space remains are dropped.
+    """
     if len(pack(explanation)) <= max_bytes:
         return explanation
-    text = describe_explanation(replace(explanation, category=None))
-    return Explanation.of(explanation.category, _abridged(explanation.reasons[0], text, max_bytes))
+    abridged = Explanation(explanation.category)
+    for reason in explanation.reasons:
+        extended = abridged.extended(_fit(reason, max_bytes - len(pack(abridged))))
+        if len(pack(extended)) > max_bytes:
+            break
+        abridged = extended
+    return abridged
 
 
 def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVICE_REASON_BYTES) -> Evaluation:
@@ -47,13 +60,23 @@ def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVI
 
 
 def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
+    """Return the reason with the longest strings that fit into `max_bytes`, or else its `Abridged` form."""
     if reason is None or len(pack(reason)) <= max_bytes:
         return reason
-    return _abridged(reason, describe(reason), max_bytes)
-
-
-def _abridged(reason: AnyReason, text: str, max_bytes: int) -> Abridged:
+    for max_string_bytes in (*range(max_bytes, _MIN_STRING_BYTES, -_STRING_LIMIT_STEP_BYTES), _MIN_STRING_BYTES):
+        truncated: OptionalReason = _truncate_strings(reason, max_string_bytes)
+        if len(pack(truncated)) <= max_bytes:
+            return truncated
     code = clip(reason.original_code, limits.MAX_NAME_LENGTH) if isinstance(reason, Abridged) else reason.code
-    probes = tuple(clip(name, limits.MAX_NAME_LENGTH) for name in reason.probe_names()[:1])
-    text_bytes = max_bytes - len(pack(Abridged(code, "", probes))) - _FRAMING_BYTES
-    return Abridged(code, clip(text, text_bytes), probes)
+    return Abridged(code, tuple(clip(name, limits.MAX_NAME_LENGTH) for name in reason.probe_names()[:1]))
+
+
+def _truncate_strings(value: Any, max_bytes: int) -> Any:
+    """Return a copy of a reason, or of one of its fields, in which no string is longer than `max_bytes`."""
+    if type(value) is str:  # Members of string enums are not truncated.
+        return clip(value, max_bytes)
+    if type(value) is tuple:
+        return tuple(_truncate_strings(element, max_bytes) for element in value)
+    if isinstance(value, Struct):
+        return replace(value, **{name: _truncate_strings(field, max_bytes) for name, field in asdict(value).items()})
+    return value

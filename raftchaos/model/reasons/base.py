@@ -48,10 +48,9 @@ class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
 
 
 class Abridged(BaseReason, frozen=True):
-    """A stand-in for a reason that is too large for the replicated state. It keeps the start of the reason's text."""
+    """A stand-in for a reason that is too large for the replicated state. It keeps the code and a probe."""
 
     original_code: str
-    text: str
     probes: tuple[str, ...] = ()
 
 

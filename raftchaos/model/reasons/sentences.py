@@ -208,7 +208,8 @@ def _steady_state(reason: steady_state.SteadyStateReason, plain: bool) -> str:
         case steady_state.Confounded(finding, interference):
             return _clauses((finding, interference), plain)
         case Abridged():
-            return reason.text
+            subject = f" about '{reason.probes[0]}'" if reason.probes else ""
+            return f"a reason{subject} was too large to store (its code is {reason.original_code})"
         case _:
             assert_never(reason)
 

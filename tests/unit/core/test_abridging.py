@@ -26,14 +26,23 @@ def test_the_longest_message_of_a_caller_is_not_abridged() -> None:
 def test_a_large_explanation_keeps_its_category_its_code_and_its_probe() -> None:
     explanation = abridge_explanation(Explanation.of(ReasonCategory.STEADY_STATE, HUGE, SMALL))
     assert len(pack(explanation)) <= limits.MAX_TASK_REASONS_BYTES
-    (reason,) = explanation.reasons
+    reason, later_reason = explanation.reasons
+    assert later_reason == SMALL
     assert isinstance(reason, Abridged)
     assert explanation.category is ReasonCategory.STEADY_STATE
     assert (reason.original_code, reason.probe_names()) == (HUGE.code, (PROBE,))
 
 
-def test_only_the_large_reasons_of_a_judgement_are_abridged() -> None:
-    judged = abridge_evaluation(Evaluation(recovery_failure=SMALL, inconclusive_reason=HUGE))
-    assert (judged.recovery_failure, judged.fault_summary) == (SMALL, None)
-    assert isinstance(judged.inconclusive_reason, Abridged)
-    assert len(pack(judged.inconclusive_reason)) <= limits.MAX_SERVICE_REASON_BYTES
+def test_only_the_large_reasons_of_an_evaluation_are_abridged() -> None:
+    evaluation = abridge_evaluation(Evaluation(recovery_failure=SMALL, inconclusive_reason=HUGE))
+    assert (evaluation.recovery_failure, evaluation.fault_summary) == (SMALL, None)
+    assert isinstance(evaluation.inconclusive_reason, Abridged)
+    assert len(pack(evaluation.inconclusive_reason)) <= limits.MAX_SERVICE_REASON_BYTES
+
+
+def test_a_reason_with_a_long_message_keeps_its_type_and_the_start_of_the_message() -> None:
+    explanation = abridge_explanation(Explanation.of(None, CancelRequested("é" * 1000), *[SMALL] * 20))
+    assert len(pack(explanation)) <= limits.MAX_TASK_REASONS_BYTES
+    (reason,) = explanation.reasons
+    assert isinstance(reason, CancelRequested)
+    assert reason.message.startswith("é" * 300)

@@ -10,7 +10,6 @@ from raftchaos.core.fsm import commands as c
 from raftchaos.core.fsm import snapshot
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.notices import Notice
-from raftchaos.model.explanations import CATEGORY_HEADINGS
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
 from raftchaos.model.state.statuses import ReasonCategory
@@ -66,12 +65,8 @@ def test_the_end_of_a_task_is_told_once() -> None:
     )
     world.must(c.FinishTask(world.term, "t"))
     (notice,) = notices(world)
-    assert (notice.kind, notice.reason, notice.reason_codes) == (
-        "verdict",
-        world.result("t").reason,
-        ("noAnswerInTime",),
-    )
-    assert notice.plain_reason.startswith(CATEGORY_HEADINGS[ReasonCategory.UNHEALTHY_BASELINE])
+    assert (notice.kind, notice.reason) == ("verdict", "")
+    assert notice.explanation == Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, NoAnswerInTime("shop"))
 
 
 def test_a_revert_that_failed_is_told_once() -> None:

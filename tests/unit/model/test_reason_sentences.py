@@ -164,7 +164,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         "50 % of 1 200 requests failed; n2 was drained",
     ),
-    (Abridged("stepFailed", "the step…"), "the step…"),
+    (Abridged("stepFailed", ("shop",)), "a reason about 'shop' was too large to store (its code is stepFailed)"),
     (
         assertions.GoodAnswerShare("shop", 60, 0.5, 0.9),
         "'shop' passed 50 % of 60 checks during the faults, expected at least 90 %",

@@ -20,7 +20,13 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
+from raftchaos.model.reasons.base import Abridged
+from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.observations import NoAnswerInTime
+from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
+from raftchaos.notifiers.payloads import webhook_body
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
@@ -30,6 +36,14 @@ CLUSTER = "c" * 32
 VERDICT = Notice(
     "17-2", "verdict", 1_700_000_000_123, "checkout-1", "", "", "completed", "failed", "a <b> & c", "ops", ("pager",)
 )  # fmt: skip
+
+
+def test_the_reasons_of_a_verdict_are_worded_on_delivery_and_an_abridged_one_keeps_its_code() -> None:
+    explanation = Explanation.of(ReasonCategory.STEADY_STATE, NoAnswerInTime("shop"), Abridged("stepFailed"))
+    body = json.loads(webhook_body(CLUSTER, replace(VERDICT, reason="", explanation=explanation)))
+    assert body["reasonCodes"] == ["noAnswerInTime", "stepFailed"]
+    assert body["reason"] == describe_explanation(explanation)
+    assert body["text"].endswith(describe_explanation(explanation, plain=True))
 
 
 def webhook(folder: Path, url: str) -> Notifier:
