@@ -50,7 +50,7 @@ _UNKNOWN = "unknown"
 class AssertionEvaluator:
     """Collects the samples for the assertions of one task, and evaluates them."""
 
-    def __init__(self, orchestration: ResolvedOrchestration) -> None:
+    def __init__(self, orchestration: ResolvedOrchestration, submitted_ms: int) -> None:
         self._assertions = orchestration.assertions
         probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
         self._transitions = {
@@ -59,8 +59,10 @@ class AssertionEvaluator:
             if assertion.kind is AssertionKind.DETECTS
         }
         self._probe_indexes = probe_indexes
+        # If the task sends requests of its own, the traffic before its submission is not comparable: it lacks them.
+        rates_since_ms = submitted_ms if orchestration.load else 0
         self._request_rates = {
-            index: RequestRateSeries(assertion.subject)
+            index: RequestRateSeries(assertion.subject, rates_since_ms)
             for index, assertion in enumerate(self._assertions)
             if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
         }

@@ -76,12 +76,16 @@ class FaultPeriod(NamedTuple):
 class RequestRateSeries:
     """The number of requests and connections that reached one proxy in each second, summed over all nodes."""
 
-    def __init__(self, proxy: str) -> None:
+    def __init__(self, proxy: str, since_ms: int) -> None:
+        """Create an empty series that ignores the seconds before `since_ms`."""
         self._proxy = proxy
+        self._since_ms = since_ms
         self._counts_by_second: dict[int, tuple[int, int]] = {}
 
     def on_sample(self, sample: ProbeSample) -> None:
         """Add one node's counts for one second. Unlike in other samples, `at_ms` is the start of the second."""
+        if sample.at_ms < self._since_ms:
+            return
         second = sample.at_ms // 1000
         requests, connections = sample.counts[0]
         if second in self._counts_by_second or len(self._counts_by_second) < _MAX_STORED_SECONDS:

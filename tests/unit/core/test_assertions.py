@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.core.evaluation.assertions import AssertionEvaluator
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.retry_analysis import FaultPeriod
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
 from raftchaos.core.fsm.task_summary import FinishedTask
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons import assertions as reasons
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 from raftchaos.model.state.probe_failures import UnexplainedAnomaly
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedAssertion, ResolvedProbe
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedAssertion, ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
@@ -105,6 +108,17 @@ def test_retries_are_more_requests_than_before(retries: int, verdict: str) -> No
     world.arriving["web"] = (20 * retries, 2)
     reason = reasons.RetryAmplification("web", retries, rate_before=20, rate_during=20 * retries, limit=2)
     assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
+
+
+def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_load() -> None:
+    load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=20.0))
+    assertion = ResolvedAssertion(AssertionKind.AMPLIFICATION, 2.5, "web")
+    evaluator = AssertionEvaluator(orchestration(load=(load,), assertions=(assertion,)), submitted_ms=20_000)
+    earlier_load, pause, own_load, under_faults = [20] * 10, [0] * 12, [20] * 8, [40] * 10
+    for second, requests in enumerate(earlier_load + pause + own_load + under_faults):
+        evaluator.on_sample("n1", TaskSample("t", AssertionSource(0), ProbeSample(1000 * second, ((requests, 0),))))
+    (result,) = evaluator.evaluate(FaultPeriod(((30_000, 40_000),)), ["n1"], [], {})
+    assert result.reason == reasons.RetryAmplification("web", 2, rate_before=20, rate_during=40, limit=2.5)
 
 
 @pytest.mark.parametrize(
