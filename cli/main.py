@@ -31,11 +31,11 @@ from typing import NoReturn
 import click
 
 from raftchaos._version import VERSION
+from raftchaos.cli import EXIT_INTERRUPTED
 from raftchaos.cli.error_text import complete_hint, format_error, usage_error
 from raftchaos.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 
-EXIT_INTERRUPTED = 130  # Shells report 128 + SIGINT after Ctrl-C.
 EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
 COMMON_COMMANDS: dict[str, str] = {

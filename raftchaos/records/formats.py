@@ -90,7 +90,7 @@ Its version also covers what has no header of its own (keys and certificates, th
 version of the replicated state, so that a peer refuses the directory before it opens the Raft log.
 """
 HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
-PROXIES: Final = Format("proxies", 1, "move the file away and add the proxies again")
+PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
