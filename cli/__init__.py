@@ -1,15 +1,15 @@
 """The `raftchaos` command line, built with click.
 
-Most commands are thin clients: they call the API of a peer and print its response, as a table for people or as JSON or
-YAML for programs. Results go to stdout; progress, notes and errors go to stderr. Modules defer slow imports to the
-functions that need them, because importing is most of the run time of a short command.
+Most commands are thin clients: they call the API of a *peer* (a running `raftchaos peer`) and print its response,
+as a table for people or as JSON or YAML for programs. Results go to stdout; progress, notes and errors go to stderr.
+Modules defer slow imports to the functions that need them, because imports take most of the time of a short command.
 
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
 - `options`, `timeparse` and `completion` parse and complete arguments; `init_prompts` asks the questions of `init`.
 - `connection` calls a peer, with the credentials that `contexts` has stored.
 - `files` reads experiments and writes reports; `csv_readings` reads time series.
-- `runner` submits tasks, waits for them, and cancels them when the command is interrupted.
+- `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
 - `local_peer` starts a peer in the background for a user who has no cluster.
 - `error_text` formats errors, and `hints` explains why an experiment tested nothing.
 

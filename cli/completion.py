@@ -1,4 +1,7 @@
-"""Completion of names: abbreviated task IDs, and shell completion with names that a peer provides."""
+"""Completion of names: abbreviated task IDs, and shell completion with names fetched from the cluster.
+
+A *task* is a submitted experiment. Its ID begins with the experiment's name.
+"""
 
 from __future__ import annotations
 

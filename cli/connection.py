@@ -1,4 +1,4 @@
-"""API calls to the peers that `--peer` names, with the credentials of the current user."""
+"""API calls to the peers (raftchaos servers) that `--peer` names, with the credentials of the current user."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ def call_peer(
         context.meta[PEERS_META_KEY] = peers
 
     async def run_request() -> T:
-        # An event loop that has any signal handler is woken by every signal. Without one, a Ctrl-C that arrives just
-        # before the loop blocks would go unnoticed until the next event.
+        # The handler does nothing, but installing any handler makes every signal wake the event loop. Otherwise a
+        # Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
         if threading.current_thread() is threading.main_thread():
             asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
         async with Client(peer_addresses, credentials=credentials) as client:
@@ -78,7 +78,7 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
     hint = error.hint
     if local_peer := error.details.get("meant"):  # The user probably meant this peer, which runs on another port.
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
-    # Without its configuration a peer has no proxies.
+    # Suggest the project's configuration, because a peer that is started without it has no proxies.
     if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
     if PEERS_META_KEY not in context.meta:

@@ -95,8 +95,8 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     4. The most recent login with its addresses, if no peers were named and `allow_fallback` is true.
 
     Raises:
-        Unreachable: The last case applies but the local peer was killed. The login may be for another cluster, while a
-            command such as `halt` is meant for the local one.
+        Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
+            mean the local cluster, and the login may be for another one.
     """
     from raftchaos.client import Credentials
     from raftchaos.identity.private_files import check_private_file
@@ -108,7 +108,9 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     logins = read_contexts()
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
-        return peers, Credentials.of(token, login.authorities if login is not None and "@" not in token else "")
+        names_own_ca = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.
+        authorities = "" if login is None or names_own_ca else login.authorities
+        return peers, Credentials.of(token, authorities)
     if login is None and may_fall_back and logins and find_socket(peers[0]) is None:
         login = next(iter(logins.values()))
         if was_killed(peers[0]):
@@ -118,7 +120,8 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
             )
         peers = login.peers
     if login is None:
-        return peers, Credentials(insecure=True) if peer_option.startswith(HTTP_PREFIX) else None
+        credentials = Credentials(insecure=True) if peer_option.startswith(HTTP_PREFIX) else None
+        return peers, credentials
     certificate = Path(login.certificate) if login.certificate else None
     if certificate is not None:
         check_private_file(certificate)

@@ -17,16 +17,18 @@ def usage_error(error: click.ClickException) -> UsageError:
     if isinstance(error, click.NoSuchOption):
         hint = DidYouMean(error.option_name, tuple(sorted(error.possibilities))) if error.possibilities else None
         return UsageError(f"no such option {error.option_name!r}", hint=hint)
-    # Click words its other errors as whole sentences. Ours continue after "error:" and are followed by a hint.
+    # Click's other errors are whole sentences. Our messages follow "error:" and precede a hint, so they start in lower
+    # case and have no period.
     message = error.format_message().rstrip(".")
     starts_with_acronym = not message[1:2].islower()
     return UsageError(message if starts_with_acronym else message[:1].lower() + message[1:])
 
 
 def complete_hint(error: RaftchaosError, arguments: Sequence[str], command_path: str) -> Hint:
-    """Return the error's hint, completed with the help of the command that the user typed.
+    """Return the error's hint, made more specific by using the command line that the user typed.
 
-    A misspelled argument yields the corrected command. A usage error without a hint of its own points to `--help`.
+    For a misspelled argument, the hint gives the corrected command. A usage error without a hint of its own points to
+    `--help`.
 
     Args:
         error: The error that ended the command.

@@ -86,7 +86,7 @@ def read_documents(
 
 
 def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
-    """Warn on stderr about command probes that would report a broken service as healthy."""
+    """Warn on stderr about command probes (health checks that run a program) that would miss a broken service."""
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
             if probe["type"] == "command":
@@ -119,8 +119,8 @@ def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
 
 def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
     pairs = [setting.partition("=") for setting in settings]
-    for setting, (name, equals, _) in zip(settings, pairs, strict=True):
-        if not (name and equals):
+    for setting, (name, equals_sign, _) in zip(settings, pairs, strict=True):
+        if not (name and equals_sign):
             raise UsageError(f"found --set {setting!r}, expected NAME=VALUE; for example --set region=eu-1")
     return {name: text for name, _, text in pairs}
 
@@ -163,7 +163,7 @@ def _read_folder(folder: Path) -> list[tuple[str, bytes]]:
     """Read the files below `folder` that contain raftchaos documents, sorted by name and without hidden files.
 
     Raises:
-        UsageError: There is no such file.
+        UsageError: The folder contains no raftchaos document.
     """
     files = (file for file in sorted(folder.rglob("*")) if file.suffix in DOCUMENT_SUFFIXES and file.is_file())
     visible_files = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
@@ -191,8 +191,8 @@ def _read_path(path: Path) -> tuple[str, bytes]:
 def _missing_file_hint(missing: Path) -> Hint:
     """Return the hint for a path that does not exist.
 
-    It suggests another working directory in which the path exists, or else a file with a similar name, either in the
-    same folder or where `init` writes experiments.
+    If the path exists relative to a nearby folder, the hint suggests changing to that folder. Otherwise it suggests a
+    file with a similar name, from the same folder or from the folder in which `init` writes experiments.
     """
     import difflib
 
@@ -235,7 +235,7 @@ def open_input(file: Path) -> Iterator[BinaryIO]:
 
 
 def check_report(file: Path, report_format: str | None = None) -> None:
-    """Raise `UsageError` if a report cannot be written to `file`, so that this is known before the experiment."""
+    """Raise `UsageError` if a report cannot be written to `file`. Call this before the experiment starts."""
     if report_format is None:
         format_for_path(file)
     if file.is_dir() or not file.parent.is_dir():
@@ -251,9 +251,8 @@ def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
 def write_reports(reports: Sequence[TaskReport], file: Path, report_format: str | None = None) -> None:
     """Write reports to a file, by default in the format that its suffix implies. Only JUnit can hold many."""
     try:
-        text = sanitize(
-            report_text(reports, report_format or format_for_path(file))
-        )  # The file may be shown in a terminal.
+        # Control characters are removed because the file may be shown in a terminal.
+        text = sanitize(report_text(reports, report_format or format_for_path(file)))
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

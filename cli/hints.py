@@ -1,8 +1,10 @@
-"""Warnings and hints for an experiment that tests nothing, derived from the counters of the peer's proxies.
+"""Warnings and hints for an experiment that tests nothing, derived from the counters of the proxies.
 
-A proxy fault affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies when the
-experiment starts. An inconclusive task ends with *corrections*, which address the usual causes: a service that bypasses
-its proxies, and a dependency that is down.
+A fault in a proxy affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies
+when the experiment starts. If the *task* (the submitted experiment) ends without a conclusive verdict, the user gets
+*corrections*. These address the usual causes: a service that bypasses its proxies, and a dependency that is down.
+
+A fault has *touched* something once it has affected at least one request, connection or other target.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ if TYPE_CHECKING:
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """The time that it takes for every node to learn that a proxy has been used.
 
-A service must be healthy for longer than this before the first fault is injected.
+An experiment waits longer than this for its service to be healthy before it injects the first fault.
 """
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _UpstreamErrors = dict[tuple[str, str], int]
@@ -91,9 +93,11 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         errors_before = await initial_errors
         errors_after = await _fetch_upstream_errors(client)
-        unreachable = [proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)]
+        unreachable_upstreams = [
+            proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)
+        ]
         proxy_hints = [
-            f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable
+            f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable_upstreams
         ]
         return proxy_hints or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
     return []

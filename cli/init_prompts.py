@@ -25,20 +25,20 @@ T = TypeVar("T")
 def prompt_service() -> tuple[Service, ServiceObservation]:
     """Prompt for the address of the service, and return the service with its current response.
 
-    If an HTTP service has a problem, the prompt repeats until the user enters the same address twice.
+    If an HTTP service does not respond properly, the prompt repeats. Entering the same address again accepts it anyway.
     """
     _echo_stderr(
         "1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart."
     )
     previous_address = None
     while True:
-        entered = _prompt("   address", parse_service_location, previous_address)
-        service, response = asyncio.run(observe_service(entered))
+        location = _prompt("   address", parse_service_location, previous_address)
+        service, response = asyncio.run(observe_service(location))
         description = (
             f"it returned {response.status} in {response.milliseconds:.0f} ms" if response.status else response.problem
         )
         _echo_stderr(f"   now: {description}")
-        address = format_address(entered.host, entered.port) if entered.http_assumed else entered.url
+        address = format_address(location.host, location.port) if location.http_assumed else location.url
         if not response.problem or not service.url or address == previous_address:
             return service, response
         previous_address = address

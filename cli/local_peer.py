@@ -1,8 +1,10 @@
-"""The local peer that `raftchaos run` starts in the background for a user who has no cluster.
+"""The local peer (a raftchaos server) that `raftchaos run` starts in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
-user's service is connected to its proxies. Its settings may come from someone else's files, which the user may not have
-reviewed. As a precaution, the peer is started only if it serves this machine alone and is not part of a cluster.
+user's service is connected to its proxies.
+
+The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
+is started only if it serves this machine alone and is not part of a cluster.
 """
 
 from __future__ import annotations
@@ -59,7 +61,8 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
     config = _find_config(files)
     config_values = read_config(config) if config is not None else {}
     settings = peer_settings({}, config_values)
-    start_command = f"`raftchaos peer{f' --config {shlex.quote(str(config))}' if config is not None else ''}`"
+    config_option = "" if config is None else f" --config {shlex.quote(str(config))}"
+    start_command = f"`raftchaos peer{config_option}`"
     with _startup_lock():
         if _is_listening(settings.listen):
             if config is not None and find_socket(settings.listen) and not is_locked(settings.data_dir / "lock"):
@@ -93,13 +96,15 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     from raftchaos.cli.connection import call_peer
     from raftchaos.identity.unix_socket import find_peer_pid
 
-    running = call_peer(settings.listen, lambda client: client.proxies())
+    running_proxies = call_peer(settings.listen, lambda client: client.proxies())
     # A configured port of 0 stands for any port, so each running proxy is also listed with that port.
-    actual = {(proxy.name, port, proxy.upstream) for proxy in running for port in (0, parse_address(proxy.listen)[1])}
-    configured = {
+    actual_routes = {
+        (proxy.name, port, proxy.upstream) for proxy in running_proxies for port in (0, parse_address(proxy.listen)[1])
+    }
+    configured_routes = {
         (name, parse_address(listen, any_port=True)[1], upstream) for name, listen, upstream, *_ in settings.proxies
     }
-    if not configured <= actual:
+    if not configured_routes <= actual_routes:
         raise Conflict(
             f"the peer at {settings.listen} is running with proxies that differ from {config}",
             hint=RunCommand("stop it before you run this again", f"kill {find_peer_pid(settings.listen) or 'PID'}"),
@@ -114,7 +119,11 @@ def _has_cluster_credentials() -> bool:
 
 
 def _find_config(files: Sequence[Path]) -> Path | None:
-    """Return the `peer.yaml` that `raftchaos init` wrote beside or above the experiments, or else in `chaos`."""
+    """Return the `peer.yaml` that `raftchaos init` wrote, or None if there is none.
+
+    The file is looked up beside the experiments, above them, and in the folder `chaos`. A file that other users could
+    replace is ignored.
+    """
     first_path = files[0].absolute()
     folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
     candidates = (folder / "peer.yaml" for folder in folders)

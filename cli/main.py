@@ -13,11 +13,11 @@ import sys
 if __name__ == "__main__":
     # `python -m` bypasses `raftchaos.cli.start`, which speeds up the imports in the same way.
     gc.set_threshold(100_000)
-# The current folder may be untrusted, yet Python searches it for modules first under `python -m`, and also if
-# PYTHONPATH has an empty entry.
+# The current folder may contain untrusted modules, so it is removed from the import path. Python puts it there under
+# `python -m`, and also if PYTHONPATH has an empty entry.
 if __name__ == "__main__" and not sys.flags.safe_path:
     del sys.path[0]
-if "" in (os.environ.get("PYTHONPATH") or "-").split(os.pathsep):
+if os.environ.get("PYTHONPATH") and "" in os.environ["PYTHONPATH"].split(os.pathsep):
     with contextlib.suppress(OSError, ValueError):
         sys.path.remove(os.getcwd())
 
@@ -162,7 +162,7 @@ def run_and_exit() -> NoReturn:
     """Run `main` and exit without Python's finalization, which takes much of the time of a short command."""
     code = main()
     for stream in (sys.stdout, sys.stderr):
-        # The stream is closed or has no reader.
+        # Flushing fails if the stream is closed or has no reader.
         with contextlib.suppress(OSError, ValueError, AttributeError):
             stream.flush()
     os._exit(code)
@@ -255,7 +255,7 @@ def _discard_stdout() -> None:
 
 
 def report_error(error: RaftchaosError, *, output: str) -> int:
-    """Print an error on stderr and return its exit code. For JSON or YAML, also print a problem document."""
+    """Print an error on stderr and return its exit code. For JSON or YAML output, also print it on stdout."""
     from raftchaos.cli.views.output import show
 
     # If stderr is unusable, the exit code and stdout still report the error.

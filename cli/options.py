@@ -65,7 +65,8 @@ class Milliseconds(click.FloatRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert the value to milliseconds and check its range."""
         try:
-            seconds = duration_seconds(f"{value}ms" if str(value)[-1:].isdigit() else value)
+            has_no_unit = str(value)[-1:].isdigit()
+            seconds = duration_seconds(f"{value}ms" if has_no_unit else value)
         except click.BadParameter:
             self.fail(f"found {value!r}, expected milliseconds, such as 300", param, ctx)
         return super().convert(round(seconds * 1000, 9), param, ctx)
@@ -106,7 +107,7 @@ def peer_option(function: F) -> F:
         is_eager=True,  # The callback of --peer needs its value.
         expose_value=False,
         callback=remember_insecure,
-        help="Connect without TLS or authentication: for peers with --insecure.",
+        help="Connect without TLS or authentication, to peers that were started with --insecure.",
     )
     return click.option(
         "--peer",

@@ -1,9 +1,10 @@
-"""Running experiments from the command line: submitting tasks, waiting for them, and writing their reports.
+"""Running experiments from the command line: submitting them, waiting for them, and writing their reports.
 
-Several experiments run one after another by default, so that the faults of one cannot affect the verdict of the next.
+A submitted experiment is called a *task*, and a `TaskView` is the cluster's description of one. Several experiments run
+one after another by default, so that the faults of one cannot affect the verdict of the next.
 
-A command that merely watches a task leaves it running when it exits, whereas a command that submitted the task and
-waits for it cancels the task on exit.
+A command that merely watches a task leaves the task running when the command exits. A command that both submits a task
+and waits for it cancels the task on exit.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ T = TypeVar("T")
 _CANCEL_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
 _CLEANUP_GRACE_SECONDS: Final = 2.0
-"""The time that cleanup may still take after a second Ctrl-C. It suffices to submit and cancel a task."""
+"""How long cleanup may continue after a second Ctrl-C. This is enough to submit and cancel a task."""
 _SIGNAL_EXIT_BASE: Final = 128
 """By shell convention, a command killed by a signal exits with this base plus the signal's number."""
 _JUNIT_SUFFIX: Final = ".xml"
@@ -49,25 +50,25 @@ class WaitTimeoutError(RaftchaosError):
     spec = ErrorSpec("waited-too-long", 504, 4, False, "the task continues; `raftchaos task watch TASK` waits again")
 
 
-def wait_timeout_error(task: str, timeout: float | None, others: Sequence[str] = ()) -> WaitTimeoutError:
-    """Return the error for a task that outlasted `timeout` seconds. `others` are the tasks not yet waited for."""
+def wait_timeout_error(task: str, timeout: float | None, other_tasks: Sequence[str] = ()) -> WaitTimeoutError:
+    """Return the error for a task that outlasted `timeout` seconds. `other_tasks` have not been waited for yet."""
     return WaitTimeoutError(
         f"the task {task} had not ended after {timeout:g} s",
-        hint=_still_running_hint(task, others),
-        details={"task": task, "others": list(others)},
+        hint=_still_running_hint(task, other_tasks),
+        details={"task": task, "others": list(other_tasks)},
     )
 
 
-def _still_running_hint(task: str, others: Sequence[str]) -> str:
+def _still_running_hint(task: str, other_tasks: Sequence[str]) -> str:
     hint = f"it continues: `raftchaos task watch {task}` waits again, `raftchaos task cancel {task}` ends it"
-    return f"{hint}; also still running: {', '.join(others)}" if others else hint
+    return f"{hint}; also still running: {', '.join(other_tasks)}" if other_tasks else hint
 
 
-async def watch_task(client: Client, task: str, timeout: float | None, others: Sequence[str] = ()) -> TaskView:
-    """Show a task's progress until it ends, and return it.
+async def watch_task(client: Client, task: str, timeout: float | None, other_tasks: Sequence[str] = ()) -> TaskView:
+    """Show a task's progress until it ends, and return the finished task.
 
-    If the wait is interrupted, the task keeps running and the user is informed. `others` are the tasks that would have
-    been waited for next.
+    If the wait is interrupted, the task keeps running and the user is informed. `other_tasks` are the tasks that would
+    have been waited for next.
 
     Raises:
         WaitTimeoutError: The task did not end within `timeout` seconds.
@@ -78,13 +79,13 @@ async def watch_task(client: Client, task: str, timeout: float | None, others: S
         with task_display() as display:
             return await client.wait(task, timeout=timeout, on_update=display.update)
     except TimeoutError:
-        raise wait_timeout_error(task, timeout, others) from None
+        raise wait_timeout_error(task, timeout, other_tasks) from None
     except Unreachable as error:
         raise Unreachable(
-            error.message, hint=_still_running_hint(task, others), details={**error.details, "task": task}
+            error.message, hint=_still_running_hint(task, other_tasks), details={**error.details, "task": task}
         ) from error
     except asyncio.CancelledError:
-        for task_id in (task, *others):
+        for task_id in (task, *other_tasks):
             print_note(f"the task continues; to end it: `raftchaos task cancel {task_id}`")
         raise
 
@@ -92,8 +93,8 @@ async def watch_task(client: Client, task: str, timeout: float | None, others: S
 async def cancel_on_signal(work: Awaitable[T]) -> T:
     """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
 
-    A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS`. It does not exit immediately, because many users
-    press it twice, and the cluster would then never receive the request to cancel the task.
+    A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS` instead of exiting immediately. Many users press
+    Ctrl-C twice, and an immediate exit would keep the cancellation request from reaching the cluster.
     """
     current_task = asyncio.current_task()
     loop = asyncio.get_running_loop()
@@ -128,10 +129,10 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
 
 @contextlib.asynccontextmanager
 async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
-    """Submit tasks, append their IDs to `task_ids`, and yield them as a list.
+    """Submit tasks, append their IDs to `task_ids`, and yield a list of their views.
 
-    If the submission or the block is canceled, the tasks that are still in the list are canceled too. The exception
-    propagates only after their faults have been reverted.
+    If the submission or the block is canceled, the tasks that remain in the yielded list are canceled too. The
+    exception propagates only after their faults have been reverted.
     """
     current_task = asyncio.current_task()
     assert current_task is not None
@@ -278,19 +279,19 @@ async def run_experiments(
     The reports are written even if the wait is interrupted, so that CI can show partial results.
     """
     reports: list[TaskReport] = []
-    complete = False
+    ran_to_end = False
     try:
         groups = [experiments] if options.together else [[experiment] for experiment in experiments]
         for group in groups:
             await _run_group(client, group, documents, options, finished, reports)
-        complete = True
+        ran_to_end = True
     finally:
         if reports:
             for file in options.reports:
                 try:
                     write_reports(reports, file)
                 except RaftchaosError as error:
-                    if complete:  # Otherwise this error would hide the one that interrupted the wait.
+                    if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
                         raise
                     print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
@@ -315,7 +316,7 @@ async def _run_group(
 
     submission = submit_group()
     task_ids: list[str] = []
-    complete = False
+    ran_to_end = False
     try:
         if options.keep_running:
             task_ids = [view.id for view in await submission]
@@ -323,7 +324,7 @@ async def _run_group(
                 finished.append(await watch_task(client, task_id, options.timeout, task_ids[index + 1 :]))
         else:
             finished += await submit_and_wait(client, submission, options.timeout, task_ids)
-        complete = True
+        ran_to_end = True
     finally:
         for warning_task in warning_tasks:
             warning_task.cancel()
@@ -332,7 +333,7 @@ async def _run_group(
                 try:
                     reports.append(await client.report(task_id))
                 except RaftchaosError as error:
-                    if complete:
+                    if ran_to_end:
                         raise
                     print(f"there is no report: {error}", file=sys.stderr, flush=True)
 

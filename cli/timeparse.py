@@ -7,7 +7,10 @@ from datetime import UTC, datetime
 from raftchaos.errors import UsageError
 
 _MAX_EPOCH_SECONDS = 1e11
-"""Larger numbers are milliseconds: this is the year 5138 in seconds, and 1973 in milliseconds."""
+"""The threshold above which a number is read as milliseconds instead of seconds.
+
+As seconds, this value is in the year 5138. As milliseconds, it is in 1973.
+"""
 
 
 def parse_timestamp(text: str) -> float:

@@ -1,9 +1,10 @@
 """raftchaos: chaos engineering with a cluster of equal peers.
 
 An *experiment* is a document that says which faults to inject, where, and for how long, and which objectives the
-service must still meet. Any *peer* accepts it as a *task*. The peers agree on the task through a Raft log, inject its
-faults on their own machines, probe the service, and reach a *verdict*. A node keeps faults active only while it holds a
-*lease* from the leader, and a watchdog process, the *reaper*, reverts the faults if the peer dies.
+service must still meet. Any *peer* (a raftchaos server) can accept an experiment, which then becomes a *task*. The
+peers agree on the task through a Raft log, inject its faults on their own machines, probe the service, and reach a
+*verdict*. A peer keeps faults active only while it holds a *lease*, a short-lived permission from the Raft leader. If
+the peer dies, a watchdog process called the *reaper* reverts the faults.
 
 To use raftchaos from Python, start with one of these:
 
@@ -17,7 +18,7 @@ To read the code, follow an experiment through these packages:
 - `model` defines and validates documents.
 - `api` receives documents, and `consensus` replicates the resulting commands.
 - `core` makes all decisions, as pure functions of the replicated state.
-- `agent` makes each node carry out what the replicated state prescribes.
+- `agent` makes each peer carry out what the replicated state prescribes.
 - `faults` and `proxy` inject faults into the machine and into network traffic.
 - `probes` checks the service, and `report` presents the outcome.
 - `peer` wires these parts into a running process, and `cli` is the command line.

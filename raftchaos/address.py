@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
 _MAX_PORT: Final = 65_535
 _MAX_CLUSTER_PORTS: Final = 64
-"""The most ports for proxying one clustered service, such as Kafka. Each port counts as a proxy."""
+"""The maximum number of ports for proxying one clustered service, such as Kafka. Each port counts as a proxy."""
 DEFAULT_API: Final = "127.0.0.1:7480"
-"""The default address of a peer's API, for both the peer and its clients."""
+"""The default address of the API of a peer (a raftchaos server), for both the peer and its clients."""
 HTTPS_PREFIX: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 HTTP_PREFIX: Final = "http://"
@@ -42,10 +42,10 @@ def parse_address(text: str, *, what: str = "an address", any_port: bool = False
         UsageError: The address is invalid.
     """
     host, colon, port = text.rpartition(":")
-    bracketed = host.startswith("[") and host.endswith("]")
-    if bracketed:
+    has_brackets = host.startswith("[") and host.endswith("]")
+    if has_brackets:
         host = host[1:-1]
-    if not colon or (":" in host) != bracketed or not is_host(host):
+    if not colon or (":" in host) != has_brackets or not is_host(host):
         raise _invalid_address(f"{text[:80]!r} for {what}", "HOST:PORT, for example 127.0.0.1:7480 or [::1]:7480")
     min_port = 0 if any_port else 1
     if not (port.isascii() and port.isdigit() and len(port) <= 5 and min_port <= int(port) <= _MAX_PORT):
@@ -74,14 +74,14 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
 
 def parse_port_range(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:
     """Parse `HOST:FIRST-LAST`. Raises UsageError if it is invalid; `what` describes the ports in the message."""
-    match = re.fullmatch(r"(.*):([0-9]{1,5})-([0-9]{1,5})", text)
-    if match is None or not _is_valid_port_range(int(match[2]), int(match[3])):
+    match = re.fullmatch(r"(?P<host>.*):(?P<first>[0-9]{1,5})-(?P<last>[0-9]{1,5})", text)
+    if match is None or not _is_valid_port_range(int(match["first"]), int(match["last"])):
         raise _invalid_address(
             f"{text[:80]!r} for {what}",
             f"HOST:FIRST-LAST with at most {_MAX_CLUSTER_PORTS} ports, for example 127.0.0.1:19093-19100",
         )
-    host, first_port = parse_address(f"{match[1]}:{match[2]}", what=what)
-    return host, range(first_port, int(match[3]) + 1)
+    host, first_port = parse_address(f"{match['host']}:{match['first']}", what=what)
+    return host, range(first_port, int(match["last"]) + 1)
 
 
 def _is_valid_port_range(first: int, last: int) -> bool:

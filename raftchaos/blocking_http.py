@@ -1,8 +1,8 @@
 """The blocking HTTP client, built on the standard library alone.
 
 raftchaos has two HTTP clients, and both send each request exactly once. `http_client` is the asynchronous one, built on
-aiohttp. This one serves the code that cannot import aiohttp: the reaper (the watchdog process that reverts faults),
-which depends on the standard library only, and the command line, whose start-up time aiohttp would double.
+aiohttp. This module serves the code that cannot import aiohttp. The watchdog process that reverts faults may depend
+only on the standard library, and importing aiohttp would double the start-up time of the command line.
 
 Use `fetch` for a single request, and `BlockingConnection` to keep a connection open or to stream a response.
 """
@@ -160,7 +160,7 @@ class BlockingConnection(http.client.HTTPConnection):
         return bytes(body)
 
     def is_reusable(self) -> bool:
-        """Return whether the last response was read completely, and the server has neither sent more nor closed."""
+        """Return whether the last response was read completely, and the connection is still open and idle."""
         if self.sock is None or not self._is_between_requests or self._has_surplus_bytes:
             return False
         if isinstance(self.sock, ssl.SSLSocket) and self.sock.pending():

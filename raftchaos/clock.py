@@ -1,8 +1,8 @@
-"""A peer's clocks, and exponential backoff.
+"""The clocks of a raftchaos server, and exponential backoff.
 
-Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and leases use
-CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. Schedules and deadlines instead use
-the time that the leader puts into its commands; see `raftchaos.core.fsm.log_clock`.
+Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and timeouts use
+CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. The schedules and deadlines of
+experiments instead use the time that the Raft leader writes into the log; see `raftchaos.core.fsm.log_clock`.
 """
 
 from __future__ import annotations

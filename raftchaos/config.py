@@ -1,4 +1,4 @@
-"""The settings of a peer, merged from its flags and its config file, and validated.
+"""The settings of a peer (a raftchaos server), merged from its flags and its config file, and validated.
 
 The config file is YAML. Its keys are the names of the flags, plus the peer's proxies:
 
@@ -64,13 +64,17 @@ class PeerSettings:
     listen: str = DEFAULT_API
     raft_listen: str = DEFAULT_RAFT_LISTEN
     advertise: str | None = None
+    """The host at which other peers reach this one. The default is the host of `listen`."""
     label: dict[str, str] = field(default_factory=dict)
     environment: str = ""
     """If set, the peer accepts only experiments that name this environment."""
     join: str | None = None
+    """The API address of a peer whose cluster this peer joins."""
     insecure: bool = False
     proxies: tuple[tuple[str, ...], ...] = ()
-    """For each proxy: its name, listen address, upstream, `TlsFiles` values and cluster ports. Unset values are empty.
+    """One tuple for each proxy: its name, listen address and upstream, then the values of `_OPTIONAL_PROXY_KEYS`.
+
+    A value that is not set is an empty string.
     """
     log_level: str = "info"
     observer: bool = False
@@ -90,12 +94,12 @@ class PeerSettings:
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
-    """The directory of probe secrets, with one subdirectory per host for the secrets that may be sent there."""
+    """The directory of secrets for probes (health checks). Each subdirectory holds the secrets for one host."""
     probe_link_local: bool = False
     """Whether probes may connect to link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
     notifiers: tuple[NotifierSettings, ...] = ()
-    """The receivers to which this peer sends notices while it is the leader."""
+    """The receivers, such as webhooks, to which this peer sends notifications while it is the Raft leader."""
 
     @property
     def own_ports(self) -> frozenset[int]:
@@ -139,9 +143,9 @@ def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = N
 
 
 def _check_settings(settings: PeerSettings) -> None:
-    listen = parse_address(settings.listen, what="--listen")
-    raft = parse_address(settings.raft_listen, what="--raft-listen")
-    if listen == raft:
+    api_address = parse_address(settings.listen, what="--listen")
+    raft_address = parse_address(settings.raft_listen, what="--raft-listen")
+    if api_address == raft_address:
         raise UsageError(f"--listen and --raft-listen are both {settings.listen}, but they need different ports")
     if settings.environment:
         check_name(settings.environment, "--environment")
@@ -155,7 +159,7 @@ def _check_settings(settings: PeerSettings) -> None:
         raise UsageError(
             f"found {settings.advertise!r} for --advertise, expected a host name or an address without a port"
         )
-    for flag, (host, _) in (("--listen", listen), ("--raft-listen", raft)):
+    for flag, (host, _) in (("--listen", api_address), ("--raft-listen", raft_address)):
         if settings.advertise is None and is_wildcard(host):
             raise UsageError(
                 f"{flag} {host} accepts connections on every address, but other peers need a single one",
@@ -334,7 +338,9 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
             problems.add(origin, (*proxy_path, key), "an unknown field", UnknownField(known_keys), word=key)
         for key in (*required_keys, *(proxy.keys() & set(_OPTIONAL_PROXY_KEYS))):
             text = proxy.get(key)
-            if isinstance(text, str) and key in _OPTIONAL_PROXY_KEYS and not (key == "cluster" and text):
+            # Of the optional strings, only a nonempty `cluster` has a format to check.
+            is_free_text = key in _OPTIONAL_PROXY_KEYS and not (key == "cluster" and text)
+            if isinstance(text, str) and is_free_text:
                 continue
             if not isinstance(text, str):
                 problems.add(origin, (*proxy_path, key), format_value(text), WrongType("a string"))
@@ -370,10 +376,12 @@ def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> di
     if isinstance(labels, Mapping):
         pairs = list(labels.items())
     else:
-        pairs = [str(text).partition("=")[::2] for text in labels]
+        pairs = []
         for text in labels:
-            if "=" not in str(text):
+            key, equals_sign, value = str(text).partition("=")
+            if not equals_sign:
                 raise UsageError(f"found the label {text!r}, expected KEY=VALUE, for example zone=eu-1")
+            pairs.append((key, value))
     if len(pairs) > limits.MAX_LABELS:
         raise UsageError(f"found {len(pairs)} labels, expected at most {limits.MAX_LABELS}")
     for key, value in pairs:

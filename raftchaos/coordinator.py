@@ -5,8 +5,8 @@
         task = await coordinator.create_task(OrchestratedScenario("test").add_step(ScenarioStep("slow", "latency")))
         print((await task.wait()).verdict)
 
-This is a thin layer. It starts the peers as child processes and does everything else through `Client`, which is
-available as `coordinator.client`.
+This is a thin layer. It starts the cluster's servers, called *peers* or *nodes*, as child processes. Everything else
+goes through `Client`, which is available as `coordinator.client`. A *task* is a submitted experiment.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class TaskHandle:
         self.id = task
 
     async def view(self) -> TaskView:
-        """Return the current state of the task, with its steps and runs."""
+        """Return the current state of the task, with the progress of each step on each node."""
         return await self._client.task(self.id)
 
     async def wait(self, *, timeout: float | None = None) -> TaskView:

@@ -4,6 +4,9 @@ Every error that a user can encounter is a subclass of `RaftchaosError`. Its `Er
 status, an exit code for the command line, a hint on what to do next, and whether the error is *definite*. A definite
 error guarantees that the operation did not happen. After any other error the outcome is unknown, and the caller retries
 with the same request id.
+
+A *peer* is a raftchaos server. A *task* is a submitted experiment, and a *run* is one of its steps on one peer. A
+*halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations
@@ -102,7 +105,7 @@ class Conflict(RaftchaosError):
 
 
 class Refused(RaftchaosError):
-    """The cluster declined a valid request, because of a limit, a halt, a drained node or active runs."""
+    """The cluster declined a valid request, for example because of a limit or a halt, or because a node is in use."""
 
     spec = ErrorSpec(
         "refused", 409, 5, True, "check `raftchaos status` and `raftchaos node list`, and fix the reported problem"
@@ -209,7 +212,11 @@ class UnsupportedFormat(HostEnvironmentError):
 
 
 class FaultRefused(Refused):
-    """The proxy process rejected a fault: the lease has expired, the run is over, or a parameter is invalid."""
+    """The proxy process rejected a fault.
+
+    Either the run is over, a parameter is invalid, or the peer's *lease* (its short-lived permission to keep faults
+    active) has expired.
+    """
 
     spec = ErrorSpec("fault-refused", 409, 5, True, "the message says why; nothing was changed")
 
@@ -223,7 +230,7 @@ class ProxyUnavailable(RaftchaosError):
 
 
 class AnalystUnavailable(RaftchaosError):
-    """The analyst process did not respond. Its queries are read-only, so nothing has changed."""
+    """The analyst (the process that analyzes metrics) did not respond. Queries are read-only, so nothing changed."""
 
     spec = ErrorSpec(
         "analyst-unavailable",

@@ -149,7 +149,8 @@ def short_socket_path(path: Path) -> Iterator[str]:
 def open_lock(path: Path) -> int:
     """Open a file for flock(2), creating it and its directory if necessary. Raises OSError.
 
-    An existing file is opened even on a read-only file system, and without waiting for a disk whose writes hang.
+    Opening an existing file writes nothing. It therefore works on a read-only file system, and on a disk whose writes
+    hang.
     """
     try:
         return _open_existing(path)

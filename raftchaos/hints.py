@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, ClassVar, Final, TypeAlias
 
 HINT_KEYS: Final = ("hint", "hintDetails")
-"""The keys under which a hint travels in problem+json and in the results of commands."""
+"""The keys that hold a hint in an encoded error, such as a problem+json response."""
 
 
 @dataclass(frozen=True)

@@ -1,8 +1,7 @@
 """A minimal client for the Kubernetes API server, which authenticates with the pod's service account.
 
 Every request goes through `Kubernetes.request` and is sent exactly once. The client blocks and uses only the standard
-library, so that the reaper (the watchdog process that reverts faults) can use it. Asynchronous code calls the client in
-a thread.
+library, so that the watchdog process that reverts faults can use it. Asynchronous code calls the client in a thread.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ HTTP_NOT_FOUND: Final = 404
 """The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
-"""The label with which a peer names the Kubernetes node that it runs on."""
+"""The label with which a raftchaos server names the Kubernetes node that it runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation with which a namespace, a pod or a node opts in to faults when it is set to `enabled`."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
@@ -88,7 +87,7 @@ def controller_of(metadata: Json) -> tuple[str, str]:
 def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
     """Build a SubjectAccessReview that checks whether a user may create ChaosOrchestrations in a namespace.
 
-    An empty namespace stands for all namespaces, which is the permission that faults on nodes require.
+    An empty namespace stands for all namespaces. Faults on nodes require the permission in all of them.
     """
     attributes = {"verb": "create", "group": "raftchaos.io", "resource": "chaosorchestrations", "namespace": namespace}
     user = {

@@ -3,9 +3,15 @@
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
 unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` bound a string.
 
-A *run* is one step of a task on one node. A node keeps faults active only while it holds a *lease* from the leader. The
-*reaper* is the watchdog process that reverts faults, using the records in the *undo journal*. The *analyst* is the
-child process that records and analyzes metrics. `docs/style.md` defines the other terms.
+- A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A peer has a *main process* and
+  several child processes.
+- A *task* is a submitted experiment, and a *run* is one step of a task on one node.
+- A node keeps faults active only while it holds a *lease*, a short-lived permission from the Raft leader.
+- The *reaper* is the watchdog process that reverts faults, using the records in the *undo journal*.
+- The *analyst* is the child process that records and analyzes metrics. It receives *traffic buckets*, each of which
+  summarizes the requests of one short interval.
+- A *halt* is an emergency stop of all faults, and a *freeze* is a period in which no experiment may start.
+- A *probe* is a repeated health check, and a *load* is traffic that raftchaos itself sends to a service.
 """
 
 from __future__ import annotations
@@ -17,13 +23,13 @@ from typing import Final
 PING_INTERVAL: Final = 0.5
 """The time between two pings with which a node renews its lease."""
 LEASE_SECONDS: Final = 3.0
-"""The length of a lease, which exceeds the longest leaderless period plus two ping intervals."""
+"""The length of a lease. It exceeds the longest period without a leader plus two ping intervals."""
 REVERT_BUDGET: Final = 2.0
 """The time allowed for reverting faults. No fault's declared revert time plus REVERT_SLACK may exceed it."""
 REVERT_SLACK: Final = 0.5
 """The allowance for a revert that starts late."""
 TOXIPROXY_LEASE: Final = 3.0
-"""Faults set through the toxiproxy API end this long after the main process was frozen or killed."""
+"""A fault set through the toxiproxy API ends this long after the main process freezes or is killed."""
 CLOCK_DRIFT_FACTOR: Final = 1.03
 """The allowance for two clocks that each drift by 1%, with a small margin."""
 NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACTOR
@@ -31,15 +37,15 @@ NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACT
 MAX_RUN_OVERRUN: Final = 20.0
 """A node gets no more leases once one of its runs exceeds its duration by this time."""
 OFFER_TIMEOUT: Final = 8.0
-"""A planned run that no node has requested is skipped after this time."""
+"""A planned run is skipped if no node has asked to start it within this time."""
 REVERT_FAILURE_TIMEOUT: Final = 60.0
 """A run becomes `revertFailed` if its revert keeps failing for this long."""
 REAPER_LOCK_TIMEOUT: Final = 0.3
 """The reaper kills the main process if it cannot lock the undo journal within this time."""
 MAX_OPEN_PINGS: Final = 40
-"""The unanswered pings that a node remembers. This covers 20 s."""
+"""The maximum number of unanswered pings that a node remembers. This covers 20 s."""
 MAX_PENDING_PONGS: Final = 12
-"""The ping replies that a node holds until it has applied their commit index. This covers 6 s."""
+"""The maximum number of ping replies that a node holds until it has applied their commit index. This covers 6 s."""
 LEADER_TICK_INTERVAL: Final = 0.1
 """The leader checks the nodes and plans new runs at least this often."""
 PROPOSAL_RETRY_DELAY: Final = 1.0
@@ -54,7 +60,7 @@ MAX_DEGRADED_REASONS: Final = 8
 """The number of reasons that one node can give for being degraded."""
 MAX_DEGRADED_REASON_BYTES: Final = 120
 MAX_NODE_PROBLEMS: Final = 3
-"""The recent problems that are remembered per node. A verdict looks back only a minute or two."""
+"""The maximum number of recent problems that are remembered per node. A verdict looks back only a minute or two."""
 OLD_REAPER_POLL_INTERVAL: Final = 0.1
 """A starting peer checks this often whether the previous reaper has exited."""
 
@@ -63,47 +69,50 @@ OLD_REAPER_POLL_INTERVAL: Final = 0.1
 MAX_UNFINISHED_TASKS: Final = 1_000
 MAX_FINISHED_TASKS: Final = 1_000
 MAX_FINISHED_TASK_BYTES: Final = 4 * 1024
-"""The encoded size of one finished task."""
+"""The maximum encoded size of one finished task."""
 MAX_TASK_SERVICES: Final = 16
-"""The services that a finished task lists."""
+"""The maximum number of services that a finished task lists."""
 MAX_RETIRED_TASK_IDS: Final = 50_000
 """The number of task ids that are remembered, as hashes, after their tasks have left the history."""
 MAX_DEDUP_REQUESTS: Final = 10_000
-"""The request ids whose results are kept, so that a retry gets the same result."""
+"""The maximum number of request ids whose results are kept, so that a retry gets the same result."""
 MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
 MAX_NODES: Final = 500
 MAX_STEP_SERVICES: Final = 16
 MAX_STEP_PODS: Final = 100
-"""The pods of one step. Each takes about 150 bytes of the state."""
+"""The maximum number of pods of one step. Each takes about 150 bytes of the state."""
 MAX_DEDUP_BYTES: Final = 1024 * 1024
-"""The total size of the remembered request ids and their results."""
+"""The maximum total size of the remembered request ids and their results."""
 MAX_ACTIVE_STATE_BYTES: Final = 2 * 1024 * 1024
-"""The encoded size of the nodes, unfinished tasks and runs. Finished tasks take most of the rest of a snapshot."""
+"""The maximum encoded size of the nodes, unfinished tasks and runs.
+
+Finished tasks take most of the rest of a snapshot.
+"""
 MAX_ACTIVE_HALTS: Final = 256
 MAX_SCHEDULES: Final = 100
 MAX_SCHEDULE_FIRINGS: Final = 50
-"""The past firings that a schedule remembers."""
+"""The maximum number of past firings that a schedule remembers."""
 STARTING_DEADLINE: Final = 300.0
 """A scheduled experiment may start this much later than its scheduled time."""
 MAX_FREEZES: Final = 100
 MAX_LIFTED_HALTS: Final = 1_000
-"""The ids of lifted halts that are remembered."""
+"""The maximum number of ids of lifted halts that are remembered."""
 MAX_RUN_TARGETS: Final = 200
-"""The targets of one run. This equals MAX_PROXIES, so a run can target all proxies of a node."""
+"""The maximum number of targets of one run. This equals MAX_PROXIES, so a run can target all proxies of a node."""
 MAX_TASK_REASONS_BYTES: Final = 768
-"""The encoded size of a task's reasons. It must hold a caller's message of up to MAX_REASON_LENGTH, and more."""
+"""The maximum encoded size of a task's reasons. It leaves space for a caller's message of MAX_REASON_LENGTH."""
 MAX_SERVICE_REASON_BYTES: Final = 400
-"""The encoded size of each reason in the evaluation of a service."""
+"""The maximum encoded size of each reason in the evaluation of a service."""
 MAX_RUN_REASON_BYTES: Final = 96
 MAX_EFFECT_COUNTERS: Final = 12
-"""The counters that one fault reports."""
+"""The maximum number of counters that one fault reports."""
 MAX_EFFECT_NAME_LENGTH: Final = 16
 MAX_RETARGETS: Final = 5
-"""The number of times that a run moves on to the replacements of its targets."""
+"""The maximum number of times that a run switches from lost targets to their replacements."""
 MAX_PAUSED_RUNS: Final = 32
-"""A task cannot be paused again once pauses have interrupted this many of its runs, or one run per target."""
+"""The maximum number of a task's runs that pauses may interrupt. A task with more targets may have one per target."""
 MAX_RESULT_TEXT_LENGTH: Final = 1_024
-"""The error message in the result of a command."""
+"""The maximum length of the error message in the result of a command."""
 
 
 # ---- notices, logs and the audit trail
@@ -114,39 +123,39 @@ MAX_NOTICE_REASON_BYTES: Final = 256
 MAX_NOTICE_EXPLANATION_BYTES: Final = 512
 """The encoded size of the reasons in the notice of a verdict."""
 MAX_NOTIFIERS: Final = 8
-"""The receivers with distinct names in one cluster."""
+"""The maximum number of receivers with distinct names in one cluster."""
 NOTICE_TIMEOUT: Final = 10.0
 """The time for one attempt to deliver a notice."""
 NOTICE_RETRY_DELAY: Final = 1.0
 """The first delay before a notice is sent again. It doubles after each failed attempt."""
 MAX_BUFFERED_LOG_LINES: Final = 100
-"""The log lines of the proxy process that the main process has not yet collected."""
+"""The maximum number of log lines of the proxy process that the main process has not yet collected."""
 MAX_QUEUED_LOG_LINES: Final = 10_000
-"""The log lines that wait for a stalled disk. Further lines are dropped and counted."""
+"""The maximum number of log lines that wait for a stalled disk. Further lines are dropped and counted."""
 MAX_LOG_LINE_LENGTH: Final = 4 * 1024
-"""The length of one line that the proxy process buffers."""
+"""The maximum length of one line that the proxy process buffers."""
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
-"""A line of the audit trail takes about 400 bytes, or 60 to 110 when compressed."""
+"""The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 when compressed."""
 MAX_AUDIT_FILES: Final = 120
-"""The files hold two weeks at two commands per second, which is 130 to 230 MiB when compressed."""
+"""This many files hold two weeks at two commands per second, which is 130 to 230 MiB when compressed."""
 MAX_QUEUED_AUDIT_RECORDS: Final = 32_768
-"""The records that wait for the disk. Each takes about 300 bytes."""
+"""The maximum number of records that wait for the disk. Each takes about 300 bytes."""
 MAX_AUDIT_BATCH_LINES: Final = 1_000
 
 # ---- identity
 
 MAX_CALLER_LENGTH: Final = 300
-"""The name or the address of a caller."""
+"""The maximum length of the name or the address of a caller."""
 MAX_API_TOKENS: Final = 200
-"""The number of unexpired API tokens. The same number of expired ones is kept, in case the clock is wrong."""
+"""The maximum number of unexpired API tokens. As many expired ones are kept, in case the clock is wrong."""
 MAX_JOIN_TOKENS: Final = 64
 """Join tokens are counted in the same way as API tokens."""
 MAX_TOKEN_LIFETIME: Final = 366 * 24 * 3600.0
 JOIN_TOKEN_LIFETIME: Final = 3600.0
 MAX_REVOKED_DIRECTORIES: Final = 1_000
-"""The data directories of removed nodes. Beyond this, the oldest is forgotten."""
+"""The maximum number of remembered data directories of removed nodes. Beyond this, the oldest is forgotten."""
 MAX_PEM_LENGTH: Final = 4 * 1024
-"""The length of a CA certificate in PEM, which is also the longest string in a message between peers."""
+"""The maximum length of a CA certificate in PEM, which is also the longest string in a message between peers."""
 
 # ---- documents and requests
 
@@ -156,7 +165,10 @@ MAX_DOCUMENT_DEPTH: Final = 32
 MAX_STEPS: Final = 200
 MAX_ROLLOUT_STAGES: Final = 20
 MAX_ITERATIONS: Final = 1_000
-"""The total iterations of all steps. The space for runs in the replicated state is usually the tighter limit."""
+"""The maximum number of iterations of all steps together.
+
+The space for runs in the replicated state is usually the tighter limit.
+"""
 MAX_NAME_LENGTH: Final = 63
 """Names are DNS labels, so that they are valid in Kubernetes too."""
 MAX_STEP_DURATION: Final = 24 * 3600.0
@@ -172,42 +184,42 @@ All faults of a proxy process must fit into one control frame.
 """
 MAX_TOXIC_NAME_LENGTH: Final = 128
 MAX_EVENT_STREAMS: Final = 64
-"""The open server-sent event streams of one peer."""
+"""The maximum number of open server-sent event streams of one peer."""
 MAX_REASON_LENGTH: Final = 512
 MAX_POD_NAME_LENGTH: Final = 253
-"""Kubernetes has the same limit."""
+"""The maximum length of a pod's name, as in Kubernetes."""
 MAX_LABEL_LENGTH: Final = 128
-"""The key or the value of a label."""
+"""The maximum length of the key or the value of a label."""
 MAX_STEP_RETRIES: Final = 10
 MAX_PROBLEMS_SHOWN: Final = 50
 """A message lists this many problems of a document and only counts the rest."""
 MAX_SCENARIO_FAULTS: Final = 16
 MAX_PROBES: Final = 32
-"""The probes of one experiment."""
+"""The maximum number of probes of one experiment."""
 MAX_VARIABLES_SIZE: Final = 16 * 1024
-"""The size of the variables of one experiment, and of the result of an expression."""
+"""The maximum size of the variables of one experiment, and of the result of an expression."""
 MAX_EXPRESSION_LENGTH: Final = 1024
 MAX_EXPRESSIONS: Final = 100
-"""The distinct expressions in one document. Each takes about a millisecond to compile."""
+"""The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""
 
 # ---- faults
 
 MAX_FAULT_DELAY_MS: Final = 600_000.0
 """The longest delay that a fault may add. Ten minutes is longer than any client's timeout."""
 MAX_MATCH_LENGTH: Final = 256
-"""The length of one pattern of a matcher."""
+"""The maximum length of one pattern of a matcher."""
 MAX_MATCH_VALUES: Final = 64
-"""The values in one field of a matcher. Each is compared with every request."""
+"""The maximum number of values in one field of a matcher. Each is compared with every request."""
 MAX_TRAFFIC_BYTES: Final = 1 << 40
 """A limit on traffic or bandwidth can be at most 1 TiB."""
 MAX_CORRUPTION_RATIO: Final = 0.1
-"""The fraction of bytes that a fault may change. More would take the proxy's time away from other streams."""
+"""The maximum fraction of bytes that a fault may change. More would take the proxy's time away from other streams."""
 MAX_HEADER_LENGTH: Final = 1_024
-"""The value of a header that a fault sets."""
+"""The maximum length of the value of a header that a fault sets."""
 HOST_LOOKUP_TIMEOUT: Final = 1.0
 """The time to resolve one host name. INJECT_TIMEOUT bounds the whole injection."""
 MAX_PATH_LENGTH: Final = 1_024
-"""A path or a command argument in the parameters of a fault."""
+"""The maximum length of a path or a command argument in the parameters of a fault."""
 MAX_FAULT_SPACE_BYTES: Final = 2**50
 """A fault can request at most 1 PiB of memory or disk space."""
 MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
@@ -223,14 +235,14 @@ IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
 MAX_PROPOSALS_IN_FLIGHT: Final = 256
 MAX_COMMAND_BYTES: Final = 512 * 1024
 MAX_REQUEST_ID_LENGTH: Final = 256
-"""The length of a request id, which identifies the retries of a command."""
+"""The maximum length of a request id, which identifies the retries of a command."""
 MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 HANDSHAKE_TIMEOUT: Final = 5.0
 """A connection is closed unless it identifies itself within this time."""
 MAX_OPEN_HANDSHAKES: Final = 64
-"""The connections that have not yet identified themselves."""
+"""The maximum number of connections that have not yet identified themselves."""
 WRITE_TIMEOUT: Final = 1.8
-"""A write without a quorum gets its response within two seconds."""
+"""The time that a write waits for a quorum. It lets a failed write get its response within two seconds."""
 MAX_VOTERS: Final = 7
 """Seven voters tolerate the loss of three, and more would only slow down every write. Further peers become
 observers.
@@ -243,7 +255,7 @@ LOG_BYTES_BEFORE_SNAPSHOT: Final = 16 * 1024 * 1024
 # ---- proxy
 
 MAX_PROXY_CONNECTIONS: Final = 4_096
-"""The limit applies to each proxy."""
+"""The maximum number of connections of each proxy."""
 PROXY_BUFFER_BYTES: Final = 256 * 1024
 """Reading pauses when this much is buffered for one direction of a connection."""
 SPLICE_TRIGGER_BYTES: Final = 128 * 1024
@@ -253,10 +265,11 @@ MIN_SPLICE_BYTES: Final = 1024 * 1024
 MAX_HTTP_HEAD_BYTES: Final = 64 * 1024
 MAX_CONTROL_FRAME_BYTES: Final = 1024 * 1024
 PROXY_BACKLOG: Final = 1_024
-"""The connections that can wait to be accepted, even while the proxy process restarts."""
+"""The maximum number of connections that can wait to be accepted, even while the proxy process restarts."""
 PROXY_ACCEPT_BATCH: Final = 16
-"""The connections accepted per iteration of the event loop. With one per iteration, 1000 new connections would wait
-10 s behind the busy ones.
+"""The maximum number of connections accepted per iteration of the event loop.
+
+With only one per iteration, 1000 new connections would wait 10 s behind the busy ones.
 """
 PROXY_CONNECT_TIMEOUT: Final = 10.0
 """An upstream counts as down unless it accepts within this time. SYNs are sent at 0, 1, 3 and 7 s."""
@@ -267,11 +280,11 @@ MAX_DELAYED_BYTES: Final = 8 * 1024 * 1024
 MAX_TOTAL_DELAYED_BYTES: Final = 128 * 1024 * 1024
 """The total over all connections. Beyond it, each connection gets only PROXY_BUFFER_BYTES."""
 MAX_SHAPED_BYTES: Final = 64 * 1024
-"""A fault that slows or stops a stream buffers little, so that the sender feels the backpressure."""
+"""The buffer of a fault that slows or stops a stream. It is small, so that the sender gets backpressure."""
 MAX_PIPELINED_REQUESTS: Final = 1_024
 """Reading pauses when a connection has this many unanswered requests."""
 MAX_HTTP2_STREAMS: Final = 1_024
-"""The open streams that are tracked per connection."""
+"""The maximum number of open streams that are tracked per connection."""
 MAX_REWRITE_BYTES: Final = 4 * 1024 * 1024
 """The largest message that is buffered for rewriting. It is enough for 16,384 Redis slot ranges."""
 PROXY_LINGER_SECONDS: Final = 2.0
@@ -285,7 +298,7 @@ MAX_TLS_CLIENT_KINDS: Final = 256
 PROXY_ORPHAN_TIMEOUT: Final = 600.0
 """A proxy process exits after this long without a main process."""
 MAX_RETAINED_EFFECTS: Final = 1_000
-"""The finished runs whose effects the proxy process keeps until they are discarded."""
+"""The maximum number of finished runs whose counters the proxy process still keeps."""
 CONTROL_CALL_TIMEOUT: Final = 5.0
 """The time for one call over a control socket, and for receiving the rest of a partly read frame."""
 CONTROL_PING_INTERVAL: Final = 1.0
@@ -297,18 +310,24 @@ REAPER_POLL_INTERVAL: Final = 0.5
 CONTROL_RETRY_DELAY: Final = 0.02
 """The delay between attempts while briefly waiting for another process to act."""
 MAX_CONTROL_FDS: Final = 253
-"""The file descriptors that the kernel passes in one message (SCM_MAX_FD). This exceeds MAX_PROXIES."""
+"""The maximum number of file descriptors that the kernel passes in one message (SCM_MAX_FD).
+
+This exceeds MAX_PROXIES.
+"""
 
 # ---- HTTP API
 
 MEMBERSHIP_TIMEOUT: Final = 20.0
-"""The time for adding a member, which includes contacting it, or removing one, which may need a leader handover."""
+"""The time for adding or removing a member.
+
+Adding includes contacting the member, and removing may require handing over the leadership.
+"""
 MAX_HTTP_BODY_BYTES: Final = MAX_DOCUMENT_BYTES + 64 * 1024
-"""A document and its JSON envelope. Scenarios count as part of the document."""
+"""The maximum size of a request body: a document, including its scenarios, and the JSON around it."""
 MAX_CHECKED_YAML_LENGTH: Final = 64 * 1024
 """The longest YAML text that a peer parses. A longer one could occupy its CPU for seconds."""
 MAX_ANONYMOUS_BODY_BYTES: Final = 16 * 1024
-"""The body of an unauthenticated request, which is a sign-in or a join."""
+"""The maximum size of the body of an unauthenticated request, which is a sign-in or a join."""
 VALIDATION_CPU_SECONDS: Final = 3
 """The CPU time for validating one document."""
 VALIDATION_TIMEOUT: Final = 30.0
@@ -320,22 +339,22 @@ VALIDATION_QUEUE_TIMEOUT: Final = 5.0
 HTTP_BODY_TIMEOUT: Final = 20.0
 """The body of a request must arrive within this time."""
 MAX_HTTP_CONNECTIONS: Final = 512
-"""The limit applies to each HTTP port of a peer. Beyond it, unauthenticated connections are closed first."""
+"""The maximum number of connections to each HTTP port. Beyond it, unauthenticated ones are closed first."""
 MAX_PAGE_SIZE: Final = 200
-"""The items in one page of a list."""
+"""The maximum number of items in one page of a list."""
 DEFAULT_PAGE_SIZE: Final = 50
 SSE_HEARTBEAT_INTERVAL: Final = 10.0
 """An idle event stream gets a comment this often, so that a dead connection is noticed."""
 SSE_WRITE_TIMEOUT: Final = 20.0
 """A client that reads nothing from its event stream for this long is disconnected."""
 MAX_TASK_SERIES: Final = 100
-"""The finished tasks that still have their own series in the metrics."""
+"""The maximum number of finished tasks that still have their own series in the metrics."""
 MAX_OPERATION_NAMES: Final = 50
-"""The names of commands and queries that are counted separately. The rest share one counter."""
+"""The maximum number of names of commands and queries that are counted separately. The rest share one counter."""
 MAX_ENDPOINT_SERIES: Final = 20
-"""The endpoints that have their own series in the metrics. The rest share one series."""
+"""The maximum number of endpoints that have their own series in the metrics. The rest share one series."""
 MAX_TASK_ID_LENGTH: Final = 80
-"""A task id is the experiment's name, a hyphen and a unique suffix."""
+"""The maximum length of a task id, which is the experiment's name, a hyphen and a unique suffix."""
 
 # ---- runs on a node
 
@@ -354,7 +373,7 @@ FAULT_MONITOR_INTERVAL: Final = 0.5
 DRIFT_CHECK_INTERVAL: Final = 2.0
 """The interval between comparisons of the machine with the undo journal, for the active fault types."""
 MAX_TARGET_LOOKUPS: Final = 4
-"""The concurrent lookups of targets on one node. Each has a thread."""
+"""The maximum number of concurrent lookups of targets on one node. Each has a thread."""
 TARGET_LOOKUP_TIMEOUT: Final = 10.0
 """A slower lookup counts as hung, for example on a file system whose server is gone."""
 MIN_LEASE_TO_INJECT: Final = 0.5
@@ -364,17 +383,16 @@ injecting.
 UNDO_WRITE_TIMEOUT: Final = 1.0
 """A revert that cannot be written to the undo journal within this time counts as not done."""
 MAX_RUN_ACTIONS: Final = 32
-"""The concurrent injections, reverts and reports on one node."""
+"""The maximum number of concurrent injections, reverts and reports on one node."""
 START_REQUEST_INTERVAL: Final = 2.0
-"""A waiting node repeats its request to start a run this often. OFFER_TIMEOUT allows for one lost request.
-"""
+"""A waiting node repeats its request to start a run this often. OFFER_TIMEOUT allows for one lost request."""
 MAX_OFFER_JITTER: Final = 0.5
-"""The longest delay before a node requests an offered run. The actual delay depends on the node and the run."""
+"""The longest delay before a node asks to start a planned run. The actual delay depends on the node and the run."""
 REVERT_HANG_TIMEOUT: Final = 2 * REVERT_BUDGET
 """A revert that has not returned after this time counts as hung."""
 MAX_REVERT_RETRY_DELAY: Final = 5.0
 MAX_LOCAL_HALTS: Final = 64
-"""The halts that a peer keeps on disk until they reach the log."""
+"""The maximum number of halts that a peer keeps on disk until they reach the log."""
 HALT_COMMIT_TIMEOUT: Final = 5.0
 """After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
 SHUTDOWN_TIMEOUT: Final = 25
@@ -397,45 +415,53 @@ HANDOVER_TIMEOUT: Final = 1.0
 # ---- recording
 
 MAX_EVENT_NAME_LENGTH: Final = 256
-"""The length of any name by which events are counted, such as an endpoint or a node."""
+"""The maximum length of any name by which events are counted, such as an endpoint or a node."""
 MAX_EVENT_TYPES: Final = 31
-"""In each dimension, only a limited number of names is counted separately. The rest share one counter."""
+"""The maximum number of event types that are counted separately. The rest share one counter.
+
+The next two limits do the same for endpoints and statuses.
+"""
 MAX_EVENT_ENDPOINTS: Final = 200
 MAX_EVENT_STATUSES: Final = 31
 EVENT_NAME_IDLE_TIMEOUT: Final = 3600.0
 """A name that has had no events for this long can be evicted for another."""
 MAX_LATENCY_ENDPOINTS: Final = 20
-"""The busiest endpoints, whose latencies are kept. More histograms would not fit into memory."""
+"""The number of endpoints whose latencies are kept, busiest first. More histograms would not fit into memory."""
 MAX_EVENT_CLOCK_SKEW: Final = 300.0
 """An event that lies further in the future comes from a wrong clock."""
 MAX_BUCKET_BYTES: Final = 512 * 1024
-"""The size of a traffic bucket. One with 200 endpoints of 100 requests each takes 40 KiB."""
+"""The maximum size of a traffic bucket. One with 200 endpoints of 100 requests each takes 40 KiB."""
 MAX_QUEUED_BUCKETS: Final = 120
-"""The traffic buckets in each queue on the way from the proxies to the analyst. Beyond this, the oldest is dropped.
+"""The maximum number of traffic buckets in each queue between the proxies and the analyst.
+
+Beyond this, the oldest is dropped.
 """
 MAX_ENDPOINT_LENGTH: Final = 128
-"""The name that the data plane gives to an endpoint."""
+"""The maximum length of the name that the proxy process gives to an endpoint."""
 MAX_BUCKET_SAMPLES: Final = 20
-"""The individual events in one traffic bucket."""
+"""The maximum number of individual events in one traffic bucket."""
 
 # ---- the analyst process
 
 ANALYST_QUERY_TIMEOUT: Final = 20.0
 """The time for one query. Fitting a model takes seconds on a busy machine, and another fit may be running."""
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
-"""One message between the main process and the analyst. It must hold more than MAX_FANOUT_BYTES."""
+"""The maximum size of one message between the main process and the analyst. It must hold more than MAX_FANOUT_BYTES."""
 BUCKET_INTERVAL: Final = 1.0
 """Traffic buckets are passed to the analyst this often."""
 MAX_ANALYST_QUEUE: Final = 256
-"""The messages that wait for the analyst. The queue holds over a minute of traffic buckets during a fit."""
+"""The maximum number of messages that wait for the analyst.
+
+The queue holds over a minute of traffic buckets while the analyst fits a model.
+"""
 MAX_FORECAST_MINUTES: Final = 1_440
 """A forecast covers at most one day."""
 DECOMPOSITION_SECONDS: Final = 7 * 86_400
-"""The default range of a decomposition. Five-minute steps are kept for this long."""
+"""The default time range that is split into trend and seasons. Five-minute data points are kept for this long."""
 MAX_SEASONS: Final = 4
-"""The seasonal periods of one decomposition."""
+"""The maximum number of seasonal periods of one decomposition."""
 MAX_ANALYST_QUERIES: Final = 32
-"""The queries that wait for a response."""
+"""The maximum number of queries that wait for a response."""
 ANALYST_EXIT_TIMEOUT: Final = 5.0
 """The analyst has this long to save its recording when the main process stops it."""
 ANALYST_SILENCE_TIMEOUT: Final = 120
@@ -452,61 +478,70 @@ MAX_PROBES_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 MAX_PROBE_BODY_BYTES: Final = 1024 * 1024
 """A probe reads this much of a response."""
 MAX_PROBE_TEXT_LENGTH: Final = 1024
-"""A pattern, a path or a query in a probe."""
+"""The maximum length of a pattern, a path or a query in a probe."""
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
 """The CPU time for checking one response, because a regular expression might never finish."""
 
 # ---- hooks and loads
 
 MAX_HOOKS: Final = 10
-"""The hooks of one document."""
+"""The maximum number of hooks of one document."""
 MAX_LOADS: Final = 10
-"""The loads of one document."""
+"""The maximum number of loads of one document."""
 MAX_LOAD_RATE: Final = 1_000.0
-"""The requests per second of one load. One core can send about twice as many."""
+"""The maximum number of requests per second of one load. One core can send about twice as many."""
 MAX_AUDITED_WRITES: Final = 500_000
-"""The writes that one node records for a write audit. They take 8 MB, and half a second to compare."""
+"""The maximum number of writes that one node records, to verify later that none was lost.
+
+They take 8 MB, and half a second to compare.
+"""
 MAX_OPEN_LOAD_REQUESTS: Final = 2_000
-"""The unanswered requests of one load. Further requests are not sent and count as failed."""
+"""The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
 
 # ---- queries to all peers (fan-out)
 
 MAX_PEER_RESPONSE_BYTES: Final = 1536 * 1024
-"""The size of one peer's response. Two days of per-minute histograms take a third of this."""
+"""The maximum size of one peer's response. Two days of per-minute histograms take a third of this."""
 MAX_PEER_FINDINGS: Final = 2_100
-"""The anomalies or insights in one response. A peer keeps 2,000."""
+"""The maximum number of anomalies or insights in one response. A peer keeps 2,000."""
 MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
-"""The total size of all peers' responses to one query."""
+"""The maximum total size of all peers' responses to one query."""
 FANOUT_TIMEOUT: Final = 8.0
 """A peer that has not responded within this time is reported as missing."""
 FANOUT_CONCURRENCY: Final = 32
-"""The peers that are queried at the same time."""
+"""The maximum number of peers that are queried at the same time."""
 MAX_FANOUT_QUERIES: Final = 3
-"""The queries to all peers that one peer runs at the same time."""
+"""The maximum number of queries to all peers that one peer runs at the same time."""
 
 # ---- exploration (the search for weak spots)
 # A trial is one request with a chosen set of faults. The leader sends trials in batches, called assignments, to the
 # entry proxy, which is the proxy in front of the service.
 
 MAX_EXPLORE_PROXIES: Final = 64
-"""The proxies at which one exploration may inject faults."""
+"""The maximum number of proxies at which one exploration may inject faults."""
 MAX_EXPLORE_FAULTS: Final = 256
-"""The faults that one exploration chooses from. Each kind of fault at each proxy counts as one."""
+"""The maximum number of faults that one exploration chooses from. Each kind of fault at each proxy counts as one."""
 MAX_WEAK_SPOT_FAULTS: Final = 3
-"""The faults that a weak spot may consist of."""
+"""The maximum number of faults that a weak spot may consist of."""
 MAX_TRIAL_FAULTS: Final = 8
-"""The faults of one request."""
+"""The maximum number of faults of one request."""
 MAX_EXPLORE_ENDPOINTS: Final = 16
-"""The endpoints of the entry proxy whose requests take part."""
+"""The maximum number of endpoints of the entry proxy whose requests take part."""
 MAX_ENDPOINT_SHARE: Final = 0.2
-"""The fraction of one endpoint's requests that may take part, unless the exploration's overall share is higher."""
+"""The maximum fraction of one endpoint's requests that may take part.
+
+If the exploration's overall share is higher, that share applies instead.
+"""
 MAX_ASSIGNED_TRIALS: Final = 2_000
-"""The trials in one assignment."""
+"""The maximum number of trials in one assignment."""
 TRIAL_LIFETIME: Final = 2.0
 """An entry proxy that gets no new assignment stops injecting faults into requests after this time."""
 TRIAL_GRACE_SECONDS: Final = 15.0
-"""An open request counts as late this long after its latency objective, or after twice this time if there is none."""
+"""How long after its latency objective an open request counts as late.
+
+Without a latency objective, a request counts as late after twice this time.
+"""
 MAX_TRIAL_HANG_SECONDS: Final = 60.0
 """A trial may make a request hang for this long."""
 MAX_FINDINGS_BYTES: Final = 96 * 1024
-"""The size of an exploration's findings in the replicated log."""
+"""The maximum size of an exploration's findings in the replicated log."""

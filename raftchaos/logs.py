@@ -1,10 +1,13 @@
-"""Non-blocking logging to standard error for a peer's processes, as plain text or as JSON lines.
+"""Non-blocking logging to standard error for the processes of a raftchaos server, as plain text or as JSON lines.
 
-Logging never waits for a reader, because a stalled one (a terminal after Ctrl-S, or a hung log collector) would delay
-lease renewals and reverts. Nor does it wait for a disk: if standard error is a file, a thread writes to it.
+Logging never waits for a reader. A stalled reader (a terminal after Ctrl-S, or a hung log collector) would otherwise
+delay urgent work, such as reverting faults. Nor does logging wait for a disk: if standard error is a file, a thread
+writes to it.
 
 The main process passes its log settings to its children in an environment variable. The proxy process can outlive the
 main process and every reader, so it buffers its latest lines, and the main process collects and logs them.
+
+Except in "asyncio task", a *task* is a submitted experiment here. A *run* is one step of a task on one node.
 """
 
 from __future__ import annotations
@@ -74,15 +77,19 @@ def set_up_child(component: str) -> None:
 def set_up_buffered() -> RingBufferHandler:
     """Set up logging into a buffer, from which the main process collects the lines."""
     handler = RingBufferHandler()
-    _install(handler, _inherited_settings()[0])
+    level, _, _ = _inherited_settings()
+    _install(handler, level)
     return handler
 
 
 def _inherited_settings() -> tuple[str, str, str]:
     """Return the log level, the log format and the node name that the main process put into the environment."""
     words = (os.environ.get(LOG_SETTINGS_VARIABLE) or "").split()
-    is_valid = len(words) == 3 and isinstance(logging.getLevelName(words[0]), int)
-    return (words[0], words[1], words[2]) if is_valid else ("INFO", "console", "")
+    if len(words) == 3:
+        level, log_format, node = words
+        if isinstance(logging.getLevelName(level), int):
+            return level, log_format, node
+    return "INFO", "console", ""
 
 
 def _install(handler: logging.Handler, level: str) -> None:
@@ -123,10 +130,9 @@ class NonBlockingStderrHandler(logging.Handler):
             limiter = self._rate_limiters.get(record.levelno)
             if limiter is not None and _TASK.get() and not limiter.allow(record, time.monotonic()):
                 return
-            for summary in filter(
-                None, (rate_limiter.take_summary(time.monotonic()) for rate_limiter in self._rate_limiters.values())
-            ):
-                self._try_write(summary)
+            for rate_limiter in self._rate_limiters.values():
+                if summary := rate_limiter.take_summary(time.monotonic()):
+                    self._try_write(summary)
             if self._dropped_lines and self._try_write(_dropped_lines_record(self._dropped_lines)):
                 self._dropped_lines = 0
             if self._dropped_lines or not self._try_write(record):
@@ -145,7 +151,8 @@ class NonBlockingStderrHandler(logging.Handler):
         for offset in range(0, len(data), select.PIPE_BUF):
             chunk = data[offset : offset + select.PIPE_BUF]
             try:
-                if not select.select([], [self._fd], [], 0)[1] or os.write(self._fd, chunk) < len(chunk):
+                _, writable_fds, _ = select.select([], [self._fd], [], 0)
+                if not writable_fds or os.write(self._fd, chunk) < len(chunk):
                     return False
             except BlockingIOError:
                 return False
@@ -210,9 +217,9 @@ class TaskLogRateLimiter:
 def _reopen_nonblocking(fd: int) -> int:
     """Reopen a terminal or a pipe in non-blocking mode, and return the new file descriptor.
 
-    A blocking write would stall if a terminal accepted only part of a line. Reopening leaves the mode unchanged for
-    other processes that share the file. A regular file, or one that cannot be reopened, such as a socket, is returned
-    as it is.
+    A blocking write would stall if a terminal accepted only part of a line. The file is reopened, rather than switched
+    to non-blocking mode, so that other processes that share it are not affected. For a regular file, or a file that
+    cannot be reopened (such as a socket), `fd` itself is returned.
     """
     if not stat.S_ISREG(os.fstat(fd).st_mode):
         with contextlib.suppress(OSError):
@@ -238,8 +245,8 @@ class ConsoleFormatter(logging.Formatter):
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Format a record as a single line, without its traceback."""
         text = super().formatMessage(record).translate(_CONTROL_CHARACTER_ESCAPES)
-        run = _RUN.get() or _TASK.get()
-        return f"{text} [{run}]" if run and run not in text else text
+        context_id = _RUN.get() or _TASK.get()
+        return f"{text} [{context_id}]" if context_id and context_id not in text else text
 
 
 class JsonLinesFormatter(logging.Formatter):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chaos]:
     """Put proxies in front of the tests' dependencies, and inject faults with context managers.
 
-    All processes of a test run share one peer, which starts when a test first needs it.
+    All processes of a test run share one raftchaos server, which starts when a test first needs it.
     """
     from raftchaos.testing.chaos import Chaos
     from raftchaos.testing.shared_peer import join_shared_peer
@@ -33,7 +33,7 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
 
 
 def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
-    """Show each weak spot with its error when `assert raftchaos.explore(call) == []` fails."""
+    """Show each failing set of faults with its error when `assert raftchaos.explore(call) == []` fails."""
     explore_module = sys.modules.get("raftchaos.testing.explore")
     if explore_module is None or op != "==" or not isinstance(left, explore_module.WeakSpots):
         return None

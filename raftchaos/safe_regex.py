@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 _MAX_PATTERN_BYTES: Final = 1 << 20
 """The memory limit of a compiled pattern. Patterns such as `\\pL{900}` exceed it and are rejected."""
 _MAX_SEARCH_STEPS: Final = 16 << 20
-"""The limit on pattern size times text bytes, which takes at most 0.1 s. A typical pattern has a size of 20."""
+"""The limit on pattern size times text bytes. A search of this cost takes at most 0.1 s.
+
+The size is that of RE2's compiled program, and is about 20 for a typical pattern.
+"""
 
 _LOOKAROUND_ADVICE: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
 _BACKREFERENCE_ADVICE: Final = "back-references are not supported; write the text out again"

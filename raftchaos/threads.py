@@ -21,7 +21,9 @@ T = TypeVar("T")
 
 A = TypeVar("A")
 _FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
-"""The thread pool for faults. The event loop's default pool may be stuck on a hung disk, which must not delay reverts.
+"""The thread pool for injecting and reverting faults.
+
+It is separate from the event loop's default pool, whose threads may be stuck on a hung disk and would delay reverts.
 """
 
 
@@ -33,7 +35,7 @@ class DedicatedThread:
     """
 
     def __init__(self, description: str) -> None:
-        """Create a runner. `description` names its calls in errors, for example "the lookup of its name"."""
+        """Create a runner. `description` names its calls in error messages, such as "the lookup of its name"."""
         self._description = description
         self.busy = False
         """Whether a call is running or hung."""
@@ -69,15 +71,25 @@ class DedicatedThread:
         except Exception as error:  # noqa: BLE001 - `run` raises it
             resolve = partial(future.set_exception, error)
         self.busy = False
+
+        def resolve_unless_cancelled() -> None:
+            if not future.done():
+                resolve()
+
         # If the event loop has closed, the result is no longer needed.
         with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(lambda: future.done() or resolve())
+            loop.call_soon_threadsafe(resolve_unless_cancelled)
 
 
 async def shielded(future: asyncio.Future[T]) -> T:
     """Await a future like `asyncio.shield`, but do not log a traceback if it fails after the caller was cancelled."""
-    future.add_done_callback(lambda completed: completed.cancelled() or completed.exception())
+    future.add_done_callback(_mark_exception_retrieved)
     return await asyncio.shield(future)
+
+
+def _mark_exception_retrieved(future: asyncio.Future[Any]) -> None:
+    if not future.cancelled():
+        future.exception()
 
 
 async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:

@@ -1,6 +1,9 @@
 """`raftchaos analytics`: anomalies, health, forecasts and trends of recorded metrics or of a CSV file.
 
-- `anomalies`, `insights`, `health` and `impact` show what a peer has computed from its recordings.
+Each *peer* (a running `raftchaos peer`) records metrics of its machine and of the traffic through its proxies.
+
+- `anomalies`, `insights` and `health` show what a peer has computed from these metrics.
+- `impact` shows how a *task* (a submitted experiment) changed them.
 - `forecast` and `trend` analyze a single recorded metric.
 - `decompose` splits a recorded metric or a CSV file into trend, seasons and remainder.
 - `detect` gives each row of a CSV file an anomaly score.
@@ -52,7 +55,7 @@ METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
 @HOURS_OPTION
 @client_options
 def anomalies(hours: float, peers: str, output: str) -> None:
-    """Show the anomalies at a peer, most severe first. Anomalies that no fault explains precede all others.
+    """Show the anomalies at a peer, most severe first. Those that no injected fault explains are listed at the top.
 
     \b
     Example:
@@ -63,7 +66,8 @@ def anomalies(hours: float, peers: str, output: str) -> None:
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
         until = format_utc(anomaly.closed_at) if anomaly.closed_at else "open"
-        causes = escape(", ".join(dict.fromkeys(run.partition("/")[0] for run in anomaly.explained_by)))
+        task_ids = (run_id.partition("/")[0] for run_id in anomaly.explained_by)
+        causes = escape(", ".join(dict.fromkeys(task_ids)))
         node = escape(anomaly.node)
         severity = f"{anomaly.severity:.2f}"
         rows.add_row(
@@ -81,7 +85,7 @@ def anomalies(hours: float, peers: str, output: str) -> None:
 
 
 def _no_anomalies_message(response: Anomalies, hours: float) -> str:
-    """Return the message for an empty list of anomalies, limited to the period that was really recorded."""
+    """Return the message for an empty list of anomalies. The message says so if less than `hours` was recorded."""
     if response.recorded_since is not None:
         seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
         if seconds < _FIRST_ANALYSIS_SECONDS:
@@ -134,10 +138,10 @@ def health(peers: str, output: str) -> None:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
-        unknown = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unknown)
-        rows.title = f"{escape(health_score.target)}: {format_health(health_score)}" + (
-            f"; no data: {unknown}" if unknown else ""
-        )
+        without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unknown)
+        rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
+        if without_data:
+            rows.title += f"; no data: {without_data}"
     _show_table_or_message(output, response, rows, "no health score yet: nothing is recorded")
 
 
@@ -150,7 +154,8 @@ def format_health(health_score: HealthScore) -> str:
         return f"{health_score.score:.2f} of 100, no responses for {measured['waiting']:.0f} s"
     # A service that has just recovered still has a low score, so the text names the period. If every request fails, the
     # score covers the time since the failures began instead.
-    return f"{health_score.score:.2f} of 100{' in the last minute' if measured.get('errors') != 1 else ''}"
+    period = "" if measured.get("errors") == 1 else " in the last minute"
+    return f"{health_score.score:.2f} of 100{period}"
 
 
 @click.command("impact")
@@ -194,6 +199,7 @@ def _show_table_or_message(output: str, response: AnalyticsResponse, rows: Table
 
 
 def _affected_metrics(anomaly: Anomaly) -> str:
+    """Return the anomaly's metric, or the chain of all affected metrics if there are more than two."""
     return escape(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)
 
 
@@ -218,7 +224,7 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     response = call_peer(peers, lambda client: client.forecast(metric, horizon))
     prediction = response.forecast
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
-    stride = -(-len(prediction.expected) // _MAX_FORECAST_ROWS)  # The division rounds up.
+    stride = math.ceil(len(prediction.expected) / _MAX_FORECAST_ROWS)
     for point in prediction.expected[stride - 1 :: stride]:
         interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
         interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
@@ -301,8 +307,8 @@ def decompose(
 ) -> None:
     """Split a metric, or a file of `timestamp,value`, into trend, seasons and remainder.
 
-    A season needs a series of more than two periods. A name that ends in .csv is a file, and `-` is standard input;
-    neither needs a peer.
+    To find a season, the data must cover more than two of its periods. A name that ends in .csv is read as a file, and
+    `-` is standard input; neither needs a peer.
 
     \b
     Example:
@@ -455,6 +461,7 @@ def write_scores(rows: Iterator[Reading], target: TextIO) -> None:
             target.write(f"{HEADER},anomaly_score\n")
         row_count += 1
         anomaly_score = detector.update(row.time, row.value)
-        alarm_count += anomaly_score >= ALARM_SCORE
+        if anomaly_score >= ALARM_SCORE:
+            alarm_count += 1
         target.write(f"{row.text},{anomaly_score:.6f}\n")
     print(f"{row_count:,} rows, {alarm_count:,} with a score of {ALARM_SCORE} or more", file=sys.stderr)

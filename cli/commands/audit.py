@@ -1,4 +1,7 @@
-"""`raftchaos audit`: the audit trail, which records each caller's commands and their outcomes."""
+"""`raftchaos audit`: the audit trail, which records who changed the cluster's state, and with what outcome.
+
+A *caller* is a user or program that sends an API request. Each record is identified by its index in the Raft log.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,8 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
         timestamp = format_utc(line.wall_ms / 1000)
         outcome_text = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"
         caller_text = f"{caller.name} ({caller.role})"
-        origin = " ".join(part for part in (caller.address, caller.way) if part)
+        auth_method = caller.way
+        origin = " ".join(part for part in (caller.address, auth_method) if part)
         rows.add_row(
             str(line.index),
             timestamp,

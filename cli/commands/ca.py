@@ -33,8 +33,12 @@ def show_authority(pem: bool, peers: str, output: str) -> None:
     if pem:
         click.echo("".join(authority.certificate for authority in response.authorities), nl=False)
         return
-    lines = [f"{authority.fingerprint}{'  signs' if authority.signs else ''}" for authority in response.authorities]
-    lines += [f"[yellow]{escape(name)}[/] {escape(reason)}" for name, reason in response.behind.items()]
+    lines = [
+        f"{authority.fingerprint}  signs" if authority.signs else authority.fingerprint
+        for authority in response.authorities
+    ]
+    lagging_nodes = response.behind
+    lines += [f"[yellow]{escape(name)}[/] {escape(reason)}" for name, reason in lagging_nodes.items()]
     show(output, response, *(lines or ["this cluster has no CA of its own"]))
 
 

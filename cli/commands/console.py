@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 def command(listen: str, no_browser: bool, peers: str) -> None:
     """Serve the console on this machine until Ctrl-C, and open it in a browser.
 
-    The browser needs no token: it has this user's permissions. Its requests go to any reachable peer, so
-    the console outlives the loss of a peer. The link works once, for this user only, and expires after five minutes.
+    The browser needs no token, because it acts with your permissions. Requests go to any reachable peer, so the console
+    keeps working if a peer is lost. The printed link works once, for you only, and expires after five minutes.
 
     \b
     Examples:
@@ -61,10 +61,11 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
 
 @contextlib.contextmanager
 def _open_in_browser(link: str) -> Iterator[None]:
-    """Open `link` in the desktop's browser, if there is one, through a file that exists during the block.
+    """Open `link` in the desktop's browser, if there is one.
 
     The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
-    a file that redirects to the link and that only this user can read.
+    a temporary file that redirects to the link. Only this user can read the file, and it is deleted when the block
+    ends.
     """
     from raftchaos.subprocesses.spawn import start
 

@@ -1,4 +1,7 @@
-"""`raftchaos demo`: a complete demonstration on this machine, in about a minute."""
+"""`raftchaos demo`: a complete demonstration on this machine, in about a minute.
+
+The demonstration injects faults into a sample web shop. It uses a cluster of three *peers* (raftchaos servers).
+"""
 
 from __future__ import annotations
 
@@ -45,10 +48,12 @@ if TYPE_CHECKING:
 )
 @output_option
 def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
-    """Run three peers and a small shop that fails an experiment, then passes once fixed, even as the leader is killed.
+    """Run a demonstration with three peers and a small shop.
+
+    The shop fails an experiment. A fixed release then passes it, although the cluster's leader is killed meanwhile.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that both verdicts
-    are as they should be, the experiment survived the loss of the leader, and no fault was left behind.
+    are as expected, the experiment survived the loss of the leader, and no fault was left behind.
 
     \b
     Example:
@@ -79,9 +84,13 @@ def _serve_shop(port: int, listen: str, fixed: bool) -> None:
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()
         assert task is not None
+
+        def cancel_once() -> None:
+            if not task.cancelling():  # A second signal must not interrupt the cleanup.
+                task.cancel()
+
         for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            # A second signal must not interrupt the cleanup.
-            loop.add_signal_handler(signal_number, lambda: task.cancelling() or task.cancel())
+            loop.add_signal_handler(signal_number, cancel_once)
         async with open_shop(port, listen, fixed=fixed) as peer:
             print_note(f"the shop is open: http://127.0.0.1:{port}/checkout")
             print_note(f"its peer at {listen} has the proxies {ENTRY_PROXY} (the entry), {', '.join(DEPENDENCIES)}")

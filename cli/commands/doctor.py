@@ -1,4 +1,7 @@
-"""`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes."""
+"""`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes.
+
+The command checks whether a *peer* (a raftchaos server) can run here, and whether the named peers respond.
+"""
 
 from __future__ import annotations
 
@@ -36,10 +39,10 @@ _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
 )
 @client_options
 def command(config: Path | None, peers: str, output: str) -> int:
-    """Check this machine for a peer's requirements, and show what does not work and how to fix it. Changes nothing.
+    """Check whether a peer can run on this machine, and show what does not work and how to fix it. Changes nothing.
 
-    The checks run as the current user; root can inject more faults. Exit code 0: a peer can run here, and the peers
-    named by --peer respond, even if some faults do not work; 5: something failed.
+    The checks run as the current user; root can inject more faults. The exit code is 0 if a peer can run here and the
+    peers named by --peer respond, even if some faults do not work. It is 5 if a check failed.
 
     \b
     Examples:
@@ -62,7 +65,8 @@ def command(config: Path | None, peers: str, output: str) -> int:
         "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     )
     scheme = HTTP_PREFIX if settings.insecure or peers.startswith(HTTP_PREFIX) else ""
-    peer_addresses = [scheme + address for address in (require_addresses(peers) if peers_given else [settings.listen])]
+    addresses = require_addresses(peers) if peers_given else [settings.listen]
+    peer_addresses = [scheme + address for address in addresses]
     peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
     peer_is_running = find_socket(settings.listen) is not None
     # In a pod, for example, the running peer was given another data directory, so the default one is irrelevant.
@@ -109,6 +113,6 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Check
     except RaftchaosError as error:
         return Check(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
     description = f"{status.name} ({status.role}, {status.version})"
-    if status.unsafe:
-        return Check(check_name, "limited", description, ("new experiments",), "; ".join(status.unsafe))
+    if start_blockers := status.unsafe:  # The reasons why no experiment may start now.
+        return Check(check_name, "limited", description, ("new experiments",), "; ".join(start_blockers))
     return Check(check_name, "ok", description)

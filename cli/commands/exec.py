@@ -34,8 +34,8 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) -> None:
     """Run a program whose HTTPS calls go through the proxies of the peer on this machine.
 
-    This applies to the services of all proxies with `--certificate auto`. Their names resolve to the proxies, whose
-    certificates the program trusts. The program's other connections, and other programs, are not affected.
+    This applies to every service whose proxy was added with `--certificate auto`. The service's host name resolves to
+    the proxy, and the program trusts the proxy's certificate. Other connections and other programs are not affected.
 
     A proxy without a certificate is also used if it has its own loopback address and the same port as its service. It
     passes TLS through, so the program sees the service's own certificate; connection-level faults still work.
@@ -50,7 +50,8 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
 
     # The program will trust what the peer returns, so a stored login for another cluster must not be used.
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
-    # Any local user may call the toxiproxy API, and could use it to redirect a host to their own listener.
+    # Proxies created through the toxiproxy API are excluded. Any local user may call that API, and could use it to
+    # redirect a host to their own listener.
     usable_proxies = [
         proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _can_relay_whole_host(proxy))
     ]
@@ -74,10 +75,10 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
 def _can_relay_whole_host(proxy: ProxyView) -> bool:
     """Return whether all traffic for the upstream's host can go to this proxy, which does not terminate TLS."""
     listen_host, listen_port = parse_address(proxy.listen)
-    upstream_host, upstream_port, https = parse_service(proxy.upstream)
+    upstream_host, upstream_port, is_https = parse_service(proxy.upstream)
     has_own_address = is_loopback(listen_host) and listen_host not in _SHARED_LOOPBACK_HOSTS
     return (
         has_own_address
         and listen_port == upstream_port
-        and not (https or is_ip_address(upstream_host) or is_loopback(upstream_host))
+        and not (is_https or is_ip_address(upstream_host) or is_loopback(upstream_host))
     )

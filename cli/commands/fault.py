@@ -1,4 +1,8 @@
-"""`raftchaos fault`: list fault types and active faults, and inject or revert a fault."""
+"""`raftchaos fault`: list fault types and active faults, and inject or revert a fault.
+
+A fault is injected as a *task*, which is an experiment that the cluster has accepted. A *run* is one step of a task on
+one node. Each node records how to revert its faults in a file, the *undo journal*.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,8 @@ def command() -> None:
 def types(name: str | None, output: str) -> None:
     """List the fault types and scenarios, or explain the fault type NAME.
 
-    Needs no peer: "here" says whether this machine and user have what the fault needs. Scenarios are the built-in ones.
+    Needs no peer. The column "here" says whether you can inject the fault on this machine. Only built-in scenarios are
+    listed.
 
     \b
     Examples:
@@ -71,10 +76,10 @@ def types(name: str | None, output: str) -> None:
 def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     """List the active faults, as each node reads them back from its kernel, processes and proxies.
 
-    They are compared with the node's undo journal. "missing" is in the journal but not active, "leftOver" is active but
-    not in the journal, "dormant" is a pulse that is off right now. A fault that cannot be read back, such as that of a
-    plug-in, is listed from the journal alone. The exit code is 6 if a fault is left over, otherwise 4 if a node did not
-    respond.
+    The faults are compared with the node's undo journal. A fault is marked "missing" if it is in the journal but not
+    active, "leftOver" if it is active but not in the journal, and "dormant" if it pulses and is off right now. A fault
+    that cannot be read back, such as a plug-in's, is listed from the journal alone. The exit code is 6 if a fault is
+    left over, otherwise 4 if a node did not respond.
 
     \b
     Example:
@@ -85,9 +90,9 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
     for node, fault in active_faults:
         cells = map(escape, (node, fault.run, fault.fault, fault.target, fault.origin))
-        touched = fault.effect.get(TOUCHED_COUNTER, "-")
+        affected_count = fault.effect.get(TOUCHED_COUNTER, "-")
         mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
-        rows.add_row(*cells, "yes" if fault.journal else "no", escape(mark), str(touched))
+        rows.add_row(*cells, "yes" if fault.journal else "no", escape(mark), str(affected_count))
     error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
     data = {"faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults], "silent": errors_by_node}
     if active_faults:
@@ -192,9 +197,9 @@ def inject(
 def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> None:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 
-    With --all, revert every fault that a peer of this machine left behind. This needs no cluster and no peer: it
-    carries out the undo journal in the data directory, as the peer's watchdog process or the next start of the peer
-    would. Safe to repeat. The runs of a running peer end as interrupted.
+    With --all, revert every fault that a peer on this machine left behind. This needs no cluster and no running peer,
+    because it follows the undo journal in the data directory. The peer's watchdog process and the next start of the
+    peer do the same. It is safe to repeat. If the peer is running, its runs end as interrupted.
 
     \b
     Examples:
@@ -224,9 +229,9 @@ def _revert_offline(data_dir: Path | None, output: str) -> None:
     data = {"dataDir": str(folder), "reverted": list(outcome.reverted), "left": outcome.problem_by_run}
     if outcome.problem_by_run:
         reasons = "".join(f"\n  {run}: {problem}" for run, problem in outcome.problem_by_run.items())
-        failed_share = f"{len(outcome.problem_by_run)} of {len(outcome.reverted) + len(outcome.problem_by_run)} runs"
+        failed_runs = f"{len(outcome.problem_by_run)} of {len(outcome.reverted) + len(outcome.problem_by_run)} runs"
         raise RevertFailed(
-            f"{failed_share} could not be reverted, or not recorded as reverted:{reasons}",
+            f"{failed_runs} could not be reverted, or not recorded as reverted:{reasons}",
             hint="fix these problems and run the command again",
             details=data,
         )
@@ -301,9 +306,9 @@ def _parse_parameters(settings: tuple[str, ...]) -> Json:
     """Parse `NAME=VALUE` settings into nested parameters; a name may be a dotted path. Raises `UsageError`."""
     parameters: Json = {}
     for setting in settings:
-        path, equals, text = setting.partition("=")
+        path, equals_sign, text = setting.partition("=")
         *parent_keys, name = path.split(".")
-        if not equals or not all((*parent_keys, name)):
+        if not equals_sign or not all((*parent_keys, name)):
             raise UsageError(
                 f"found --set {setting!r}, expected NAME=VALUE",
                 hint=InspectWith("raftchaos fault types TYPE", "the names"),

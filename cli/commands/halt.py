@@ -1,4 +1,8 @@
-"""`raftchaos halt`: the emergency stop, which reverts every fault at once."""
+"""`raftchaos halt`: the emergency stop, which reverts every fault at once.
+
+A halt is sent directly to all reachable *peers* (the servers of the cluster). It is also written to their replicated
+Raft log, which requires a quorum.
+"""
 
 from __future__ import annotations
 

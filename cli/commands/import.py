@@ -42,9 +42,9 @@ def command(files: tuple[Path, ...], output: str) -> None:
 
     errors: list[InvalidDocument] = []
     documents: list[dict[str, Any]] = []
-    lost: list[Remark] = []
-    decided: list[Remark] = []
-    ignored: list[Remark] = []
+    lost_remarks: list[Remark] = []
+    approximated_remarks: list[Remark] = []
+    ignored_remarks: list[Remark] = []
     for name, text in read_texts(files):
         try:
             conversion = import_text(text.decode("utf-8-sig", errors="replace"), name)
@@ -52,18 +52,24 @@ def command(files: tuple[Path, ...], output: str) -> None:
             errors.append(error)
             continue
         documents += conversion.documents
-        lost += conversion.remarks.lost
-        decided += conversion.remarks.approximated
-        ignored += conversion.remarks.ignored
-    if errors and not (documents or lost):
+        lost_remarks += conversion.remarks.lost
+        approximated_remarks += conversion.remarks.approximated
+        ignored_remarks += conversion.remarks.ignored
+    if errors and not (documents or lost_remarks):
         raise errors[0]
     if output == "json":
-        show("json", {"documents": documents, "lost": lost, "decided": decided, "ignored": ignored})
+        show(
+            "json",
+            {"documents": documents, "lost": lost_remarks, "decided": approximated_remarks, "ignored": ignored_remarks},
+        )
     elif documents:
         emit(as_yaml(documents))
     error_lines = [error.message.splitlines()[-1].strip() for error in errors]
-    for title, remarks in (("Not carried over:", [*lost, *error_lines]), ("Please check:", decided)):
+    for title, remarks in (
+        ("Not carried over:", [*lost_remarks, *error_lines]),
+        ("Please check:", approximated_remarks),
+    ):
         if remarks:
             click.echo("\n".join([title, *(f"  {escape(str(remark))}" for remark in remarks)]), err=True)
-    if lost or error_lines:
+    if lost_remarks or error_lines:
         raise SystemExit(_EXIT_INCOMPLETE)

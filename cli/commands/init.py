@@ -1,4 +1,9 @@
-"""`raftchaos init`: generate the first experiments for a service, and the configuration of their peer."""
+"""`raftchaos init`: generate the first experiments for a service, and the configuration of their peer.
+
+The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service. With
+`--weak-spots`, the command also writes an *exploration*: an automatic search for the smallest sets of faults that break
+the service. An exploration needs one more proxy in front of the service, called the *entry*.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +31,8 @@ if TYPE_CHECKING:
     from raftchaos.onboarding.peer import PlannedPeer
 
 _PEER_HEADER: Final = """\
-# A peer with a proxy for each service that yours needs. `raftchaos run` starts it in the background if it does not run;
-# in a terminal of its own: raftchaos peer --config {file}
+# This peer has a proxy for each dependency of your service. `raftchaos run` starts it in the background if necessary.
+# To run it in a terminal of its own: raftchaos peer --config {file}
 # Your service connects to `listen` instead of `upstream`, and only while this peer runs.
 """
 _EXPERIMENT_HEADER: Final = """\
@@ -92,9 +97,9 @@ def command(
     from raftchaos.onboarding.peer import plan_peer
     from raftchaos.onboarding.service import observe_service, parse_service_location
 
-    missing = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
-    if any(missing.values()) and (sys.stdin is None or not sys.stdin.isatty()):
-        missing_options = ", ".join(name for name, is_missing in missing.items() if is_missing)
+    is_missing_by_option = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
+    if any(is_missing_by_option.values()) and (sys.stdin is None or not sys.stdin.isatty()):
+        missing_options = ", ".join(name for name, is_missing in is_missing_by_option.items() if is_missing)
         raise UsageError(
             f"there is no terminal to ask for {missing_options}",
             hint=RunCommand("for an example with options", "raftchaos init --help"),
@@ -110,11 +115,11 @@ def command(
     named_dependencies = named_dependencies or prompt_dependencies(target)
     criteria = criteria or prompt_health_criteria(target, first_response, status)
 
-    clusters = asyncio.run(detect_clusters(address for _, address in named_dependencies))
+    cluster_kinds = asyncio.run(detect_clusters(address for _, address in named_dependencies))
     unsupported_reason = onboarding_explore.unsupported_reason(target, [address for _, address in named_dependencies])
     if weak_spots and unsupported_reason:
         raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
-    peer = plan_peer(target, named_dependencies, config, set(clusters), entry=weak_spots)
+    peer = plan_peer(target, named_dependencies, config, set(cluster_kinds), entry=weak_spots)
     documents = generate_experiments(target, criteria, peer.name, peer.proxies)
     if peer.entry:
         documents[onboarding_explore.EXPLORATION_NAME] = onboarding_explore.generate_exploration(
@@ -124,18 +129,19 @@ def command(
     texts = {file: _experiment_text(file, document) for file, document in files.items()}
     problems = _validate_and_probe(texts, peer.proxies)
     problems += [
-        f"{proxy.upstream} is {clusters[proxy.upstream]}, which announces the addresses of its servers: they get "
+        f"{proxy.upstream} is {cluster_kinds[proxy.upstream]}, which announces the addresses of its servers: they get "
         f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config}"
         for proxy in peer.proxies
-        if proxy.cluster and proxy.upstream in clusters
+        if proxy.cluster and proxy.upstream in cluster_kinds
     ]
-    if exposed := [proxy.listen for proxy in peer.proxies if not is_loopback(parse_address(proxy.listen)[0])]:
+    if exposed_addresses := [proxy.listen for proxy in peer.proxies if not is_loopback(parse_address(proxy.listen)[0])]:
         problems.append(
-            f"anyone who can connect to {', '.join(exposed)} reaches your dependencies: allow only your service"
+            f"anyone who can connect to {', '.join(exposed_addresses)} reaches your dependencies: "
+            "allow only your service"
         )
     _check_overwrite(texts, force)
     _write_files({config: _PEER_HEADER.format(file=shlex.quote(str(config))) + as_yaml([peer.settings]), **texts})
-    peer_settings({}, read_config(config))
+    peer_settings({}, read_config(config))  # This raises an error if the written settings are invalid.
     for problem in problems:
         click.echo(f"note: {problem}", err=True)
     search_command = ""
@@ -190,11 +196,17 @@ def _write_files(texts: Mapping[Path, str]) -> None:
 
 
 def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: PlannedPeer, search_command: str) -> None:
-    """Print the written files and the next steps. A nonempty `search_command` is suggested as an extra."""
+    """Print the written files and the next steps.
+
+    `search_command` is the command that would add an exploration. It is suggested unless it is empty.
+    """
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
     manual_reason = manual_start_reason(settings, peer.settings)
-    first_step = f"Start the proxies{', in a terminal of its own' if manual_reason else '; this breaks nothing yet'}"
+    if manual_reason:
+        first_step = "Start the proxies, in a terminal of its own"
+    else:
+        first_step = "Start the proxies; this breaks nothing yet"
     if is_locked(settings.data_dir / "lock"):
         first_step = (
             f"Restart the peer, which runs with the old settings: kill {find_peer_pid(settings.listen) or 'PID'}, then"

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 def command(
     peers: str, name: str, token_file: Path | None, ca: Path | None, certificate: Path | None, output: str
 ) -> None:
-    """Store a token for the cluster of these peers, so that commands on this machine need no other option.
+    """Store a token for the cluster at these addresses, so that later commands on this machine use it automatically.
 
     \b
     Example:

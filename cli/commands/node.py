@@ -1,5 +1,8 @@
 """`raftchaos node`: inspect and manage the nodes in the cluster's registry.
 
+A *node* is the registry's record of a running `raftchaos peer`. It is either a *voter*, which takes part in Raft
+elections, or an *observer*, which only receives the log. A *run* is one step of an experiment on one node.
+
 `force-new-cluster` recovers from the loss of a majority by creating a new cluster from one surviving node.
 """
 
@@ -41,10 +44,10 @@ NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_n
 def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed: bool, output: str) -> None:
     """Create a new cluster from one survivor, when the majority of the voters is lost for good.
 
-    Stop the survivor's peer and run this on its machine; it rewrites the data directory. Choose the survivor with the
-    highest `lastTerm` in `raftchaos status -o json`, and among equals the highest `lastIndex`. Copy its data directory
-    first. The new cluster has a new id, so old members are refused. Empty their data directories before they start
-    again, or they continue as the old cluster.
+    Choose the survivor with the highest `lastTerm` in `raftchaos status -o json`, and among equals the highest
+    `lastIndex`. Stop its peer, back up its data directory, and run this command on its machine; the command rewrites
+    that directory. The new cluster has a new id, so it refuses the old members. Empty their data directories before you
+    start them again, or they continue as the old cluster.
 
     \b
     Example:
@@ -91,9 +94,10 @@ def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
         err=True,
     )
     try:
-        confirmed = click.confirm("Are the others lost for good?", err=True) and name == click.prompt(
-            f"Type the name of the survivor, {name}, to continue alone with it", err=True
-        )
+        confirmed = click.confirm("Are the others lost for good?", err=True)
+        if confirmed:
+            typed_name = click.prompt(f"Type the name of the survivor, {name}, to continue with it alone", err=True)
+            confirmed = typed_name == name
     except click.Abort:  # There is no user to answer.
         confirmed = False
     if not confirmed:
@@ -178,7 +182,7 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
 @NODE_ARGUMENT
 @client_options
 def promote(name: str, peers: str, output: str) -> None:
-    """Make the observer NAME a voter. Refused if there are seven voters.
+    """Make the observer NAME a voter. Refused if there are already seven voters.
 
     \b
     Example:

@@ -104,10 +104,10 @@ def run_command(
     from raftchaos.operator.main import OperatorSettings, run_operator
     from raftchaos.operator.policy import OperatorPolicy
 
-    blast_radius = {
+    target_limits = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
     }
-    policy = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), blast_radius)
+    policy = OperatorPolicy(frozenset((*SYSTEM_NAMESPACES, *protected)), target_limits)
     settings = OperatorSettings(namespaces, url, account or SERVICE_ACCOUNT, listen, certificate, policy)
     peer_addresses, credentials = credentials_for(peers)
 

@@ -1,4 +1,7 @@
-"""`raftchaos peer`: run a peer on this machine."""
+"""`raftchaos peer`: run a peer on this machine.
+
+A *peer* is a raftchaos server: it takes part in the cluster, runs proxies, and injects faults.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,7 @@ from raftchaos.config import (
     "--probe-link-local",
     is_flag=True,
     default=None,
-    help="Let probes and loads reach link-local addresses, including cloud metadata services.",
+    help="Let probes and generated load reach link-local addresses, including cloud metadata services.",
 )
 @click.option("--label", metavar="KEY=VALUE", multiple=True, help="A label that experiments can select; repeatable.")
 @click.option(

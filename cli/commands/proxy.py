@@ -1,4 +1,8 @@
-"""`raftchaos proxy`: manage the proxies of one peer, into which proxy faults are injected."""
+"""`raftchaos proxy`: manage the proxies of one peer (a raftchaos server).
+
+A proxy relays a service's connections to one of its dependencies, the *upstream*. Network and protocol faults are
+injected into this traffic.
+"""
 
 from __future__ import annotations
 
@@ -84,9 +88,11 @@ def list_(peers: str, output: str) -> None:
 def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **tls_options: str) -> None:
     """Add the proxy NAME, which relays TCP from LISTEN (HOST:PORT) to UPSTREAM (HOST:PORT, or https://HOST).
 
-    The peer stores the proxy in its data directory, so it survives a restart. With a certificate the proxy terminates
-    TLS, so that HTTP and gRPC faults work. It connects to UPSTREAM without TLS, except to an https:// service, whose
-    certificate it verifies; clients then speak plain HTTP to the proxy. Renewed files are used for new connections.
+    The peer stores the proxy in its data directory, so the proxy survives a restart. With --certificate, the proxy
+    terminates TLS, so that HTTP and gRPC faults work. Renewed certificate files are used for new connections.
+
+    The proxy connects to UPSTREAM without TLS, unless UPSTREAM begins with https://. In that case the proxy verifies
+    the certificate of UPSTREAM, and clients can speak plain HTTP to the proxy.
 
     With --cluster, each server gets its own proxy (NAME-1, NAME-2 and so on), whose address is announced to clients. A
     fault on NAME affects all servers; a fault on NAME-2 affects only one.
@@ -144,7 +150,7 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     from raftchaos.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
     from raftchaos.subprocesses.host_override import system_ca_bundles, write_trust_stores
 
-    subject_alt_names(hosts)
+    subject_alt_names(hosts)  # This raises an error if a host name is invalid.
     trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"
     trusted_pem += b"".join(
         certificate_to_pem(certificate)

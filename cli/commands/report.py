@@ -1,4 +1,8 @@
-"""`raftchaos report`: write the report of a finished task for people, CI or other tools."""
+"""`raftchaos report`: write the report of a finished task for people, CI or other tools.
+
+A *task* is an experiment that the cluster has accepted. Some tasks search for *weak spots*: minimal sets of faults that
+break a service.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftchaos resume`: lift a halt."""
+"""`raftchaos resume`: lift a halt, which is the emergency stop that keeps experiments from starting."""
 
 from __future__ import annotations
 

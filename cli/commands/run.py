@@ -1,4 +1,9 @@
-"""`raftchaos run`: validate experiment files, and preview, schedule or run their experiments."""
+"""`raftchaos run`: validate experiment files, and preview, schedule or run their experiments.
+
+An experiment is submitted to a *peer* (a raftchaos server), where it becomes a *task*. An *exploration* is an
+experiment that searches for *weak spots*, the smallest sets of faults that break a service. An experiment's *load* is
+traffic that raftchaos itself sends to the service.
+"""
 
 from __future__ import annotations
 
@@ -66,8 +71,8 @@ def command(
     A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict.
 
-    With --wait the experiments end with this command: after Ctrl-C, SIGTERM or --timeout they are cancelled, and all
-    their faults are reverted when it returns.
+    With --wait, the experiments end with this command. Ctrl-C, SIGTERM and --timeout cancel them, and the command
+    returns only after all their faults have been reverted.
 
     \b
     Examples:
@@ -81,26 +86,28 @@ def command(
     experiments = experiments_of(documents)
     if not experiments:
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
-    scheduled = [document for document in experiments if document.data["spec"].get("schedule") is not None]
-    check_reports(reports, len(experiments) - len(scheduled))
-    no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else ""
+    scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
+    check_reports(reports, len(experiments) - len(scheduled_experiments))
+    no_start_reason = (
+        f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer" if scheduled_experiments else ""
+    )
     _print_exploration_costs(documents)
     peers = ensure_peer(peers, files, no_start_reason=no_start_reason)
     from raftchaos.cli.runner import cancel_on_signal
 
     if dry_run:
         return _dry_run(experiments, documents, peers, output)
-    if scheduled:
+    if scheduled_experiments:
         from raftchaos.cli.commands.schedule import schedule_parts
 
-        experiments = [document for document in experiments if document not in scheduled]
+        experiments = [document for document in experiments if document not in scheduled_experiments]
         if not experiments and (wait or reports):
-            name = scheduled[0].name
+            name = scheduled_experiments[0].name
             raise UsageError(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
                 hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
             )
-        schedules = call_peer(peers, lambda client: _save_schedules(client, scheduled, documents))
+        schedules = call_peer(peers, lambda client: _save_schedules(client, scheduled_experiments, documents))
         if not experiments:
             show(
                 output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
@@ -132,7 +139,8 @@ def command(
         if finished and output == "table":
             show(output, None, verdicts_table(finished))
         raise
-    show(output, {"tasks": finished}, *(task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]))
+    parts = task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]
+    show(output, {"tasks": finished}, *parts)
     for correction in corrections:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
     return max((task_exit_code(view) for view in finished), key=EXIT_CODES_BY_SEVERITY.index)
@@ -156,7 +164,7 @@ def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], pee
 
 
 def _print_exploration_costs(documents: Sequence[Document]) -> None:
-    """Print the cost of each exploration that affects all requests, before anything is submitted."""
+    """Print a cost warning for each exploration whose faults affect all requests, before anything is submitted."""
     if not any(document.data["spec"].get("explore") for document in documents):
         return
     from raftchaos.model.explore.sequential import describe_exploration_cost
@@ -180,8 +188,8 @@ async def _submit_without_waiting(
 ) -> list[TaskView]:
     """Submit the experiments without waiting for their end, and warn about proxies that no client uses.
 
-    If a proxy is unused, this waits briefly, because the probes may soon make the service use it. An interruption
-    cancels the tasks, since the user has not seen their IDs yet.
+    The warning is delayed briefly, because the experiment's own health checks may soon cause traffic through the proxy.
+    An interruption cancels the tasks, since the user has not seen their IDs yet.
     """
     from raftchaos.cli.hints import warn_about_unused_proxies
     from raftchaos.cli.runner import owned_tasks

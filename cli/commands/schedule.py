@@ -1,4 +1,8 @@
-"""`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times."""
+"""`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times.
+
+Each time that a schedule is due is a *firing*. A firing either starts a *task* (one execution of the experiment) or is
+skipped for a reason.
+"""
 
 from __future__ import annotations
 
@@ -134,13 +138,16 @@ def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
     for firing in schedule.firings:
         rows.add_row(format_local(firing.at_ms), escape(firing.task), colorize(firing.outcome), escape(firing.reason))
     upcoming = [format_local(at_ms) for at_ms in schedule.upcoming_ms[1:]]
-    return [
+    heading = (
         f"{escape(schedule.name)}: {escape(schedule.when)} ({escape(schedule.time_zone)}), "
         f"{_POLICY_DESCRIPTIONS[schedule.policy]}"
-        + (f", saved by {escape(schedule.saved_by)}" if schedule.saved_by else ""),
-        f"next: {_format_next_time(schedule)}" + (f", then {', '.join(upcoming)}" if upcoming else ""),
-        *([rows] if schedule.firings else []),
-    ]
+    )
+    if schedule.saved_by:
+        heading += f", saved by {escape(schedule.saved_by)}"
+    next_times = f"next: {_format_next_time(schedule)}"
+    if upcoming:
+        next_times += f", then {', '.join(upcoming)}"
+    return [heading, next_times, rows] if schedule.firings else [heading, next_times]
 
 
 def _format_next_time(schedule: ScheduleView) -> str:

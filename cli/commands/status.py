@@ -1,4 +1,8 @@
-"""`raftchaos status`: an overview of the cluster."""
+"""`raftchaos status`: an overview of the cluster, as one of its peers (servers) sees it.
+
+The overview includes the Raft leader and quorum, the *tasks* (submitted experiments), undelivered notifications, and
+any *halt*: an emergency stop that keeps experiments from starting.
+"""
 
 from __future__ import annotations
 
@@ -52,9 +56,9 @@ def command(strong: bool, wait: bool, peers: str, output: str) -> None:
 def status_parts(status: ClusterStatus) -> list[Any]:
     """Return the table and the notes that describe the cluster as one peer sees it."""
     quorum = status.quorum
-    reachable = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
-    unreachable = sorted(set(quorum.voters) - set(quorum.reachable))
-    reachable += f", not [yellow]{escape(', '.join(unreachable))}[/]" if unreachable else ""
+    voters_text = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
+    if unreachable_voters := sorted(set(quorum.voters) - set(quorum.reachable)):
+        voters_text += f", not [yellow]{escape(', '.join(unreachable_voters))}[/]"
     rows = table("", "")
     rows.show_header = False
     rows.add_row("cluster", escape(status.cluster))
@@ -62,8 +66,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     if status.insecure:
         rows.add_row("insecure", "[red]yes: no TLS, and anyone who can connect to a peer controls it[/]")
     rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
-    missing = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
-    rows.add_row("quorum", reachable + missing)
+    quorum_warning = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
+    rows.add_row("quorum", voters_text + quorum_warning)
     if quorum.recovering:
         rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
     if status.observers:
@@ -73,8 +77,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     if notices.waiting or notices.dropped:
         rows.add_row("notices", f"{notices.waiting} waiting for their receivers, {notices.dropped} lost")
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
-    safe = "[green]yes[/]" if not status.unsafe else f"[red]no[/]: {escape('; '.join(status.unsafe))}"
-    rows.add_row("safe to start", safe)
+    start_blockers = "; ".join(status.unsafe)
+    rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe else "[green]yes[/]")
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
 

@@ -1,4 +1,7 @@
-"""`raftchaos task`: inspect and control the experiments that the cluster has accepted."""
+"""`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted.
+
+A task consists of *steps*, each with faults that are active together. A *run* is one step on one node.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +82,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
 def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     """Follow the task TASK until it ends; the exit code is its outcome.
 
-    With `-o json` each event is written as a line of JSON, as it comes; the last line has the task as it ended.
+    With `-o json` each event is written as a line of JSON, as it happens. The last line holds the finished task.
 
     \b
     Example:
@@ -168,7 +171,7 @@ def pause(task: str, peers: str, output: str) -> None:
 def resume(task: str, peers: str, output: str) -> None:
     """Resume the paused task TASK.
 
-    Its steps continue for the time that they had left.
+    Each step continues for its remaining time.
 
     \b
     Example:
@@ -183,7 +186,7 @@ def resume(task: str, peers: str, output: str) -> None:
 def approve(task: str, peers: str, output: str) -> None:
     """Approve the task TASK, so that it begins.
 
-    Its submitter cannot approve it.
+    You cannot approve a task that you submitted yourself.
 
     \b
     Example:

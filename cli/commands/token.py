@@ -1,4 +1,7 @@
-"""`raftchaos token`: tokens for callers and for joining peers."""
+"""`raftchaos token`: manage the tokens that grant access to a cluster.
+
+A token is either for a *caller* (a user or program that calls the API) or for a new *peer* (server) that joins.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
-"""The output of `--dry-run`: the nodes and runs that an experiment would affect, and whether it is accepted.
+"""The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted.
 
-For an exploration, a dry run also starts an observation: a short task that watches the traffic without any fault.
+A *run* is one step of an experiment on one node, and a *load* is traffic that raftchaos itself sends to the service.
+
+An *exploration* is an experiment that searches for the faults that break a service. For an exploration, a dry run also
+submits an *observation*: a short experiment that watches the traffic without any fault.
 """
 
 from __future__ import annotations
@@ -39,8 +42,9 @@ async def observe_traffic(
     for document, preview in zip(experiments, previews, strict=True):
         if not (preview.accepted and any(step.scenario == EXPLORE for step in preview.steps)):
             continue
-        if not preview.asked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
-            requirement = "an approval" if preview.asked else "the role operator"
+        nodes_were_checked = preview.asked  # The nodes are consulted only for a caller with the role operator.
+        if not nodes_were_checked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
+            requirement = "an approval" if nodes_were_checked else "the role operator"
             print_note(
                 f"note: {document.name} cannot observe the traffic: observing runs as a task, which needs {requirement}"
             )
@@ -54,7 +58,7 @@ async def observe_traffic(
 
 
 async def _submit_observation(client: Client, exploration: Document) -> list[TaskView]:
-    """Submit an observation under its own name, so that the exploration's name still refers to its last real task."""
+    """Submit an observation. It gets its own name, so that looking up the exploration by name does not find it."""
     source = exploration.source_data
     spec = {name: value for name, value in source["spec"].items() if name != "schedule"}
     spec["explore"] = {**exploration.data["spec"]["explore"], "lookOnly": True}
@@ -74,9 +78,9 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
     rows = table("step", "faults", "delay", "seconds", "runs on", right=["delay", "seconds"])
     for step in preview.steps:
         nodes = [run.node for run in step.runs if run.node != ANY_NODE]
-        unassigned = len(step.runs) - len(nodes)
-        if unassigned:
-            nodes.append(f"the first {unassigned} available" if unassigned > 1 else "the first available")
+        unassigned_count = len(step.runs) - len(nodes)
+        if unassigned_count:
+            nodes.append(f"the first {unassigned_count} available" if unassigned_count > 1 else "the first available")
         rows.add_row(
             escape(step.name),
             escape("; ".join(format_fault(fault) for fault in step.faults)),
@@ -87,7 +91,8 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
     parts.append(rows)
     parts += pods_part(preview.steps) + conditions_part(preview.steps)
     for step in preview.steps:
-        for node, activities in step.deeds.items():
+        activities_by_node = step.deeds
+        for node, activities in activities_by_node.items():
             parts.append(f"{escape(step.name)} on {escape(node)}: {escape(activities)}")
     for load in preview.load:
         rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
@@ -98,7 +103,8 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
         hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
     if preview.accepted:
-        caveat = "" if preview.asked else " if the nodes can run it, which only an operator can check"
+        nodes_were_checked = preview.asked
+        caveat = "" if nodes_were_checked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
     return parts
 
@@ -115,12 +121,13 @@ def _observation_parts(observation: TaskView, deadline_seconds: float) -> list[R
 
 
 def _format_limits(preview: PreviewAnswer) -> str:
-    """Describe the blast radius and the deadline of a preview."""
+    """Describe how many nodes may have faults at once, and when the experiment ends at the latest."""
     bounds = preview.limits
     settings = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
     configured = ", ".join(f"{key} {limit}" for key, limit in settings.items() if limit)
     detail = f" ({configured})" if configured else ""
-    max_concurrent = min(bounds.at_once, preview.takers or bounds.at_once)
+    nodes_per_step = preview.takers
+    max_concurrent = min(bounds.at_once, nodes_per_step or bounds.at_once)
     deadline = f"ends after {format_duration(preview.deadline_seconds)} at the latest"
     if bounds.active_nodes > 1:
         return f"faults on at most {max_concurrent} of {bounds.active_nodes} nodes at once{detail}; {deadline}"

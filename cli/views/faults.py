@@ -1,4 +1,7 @@
-"""The catalog of faults, as `raftchaos fault types` prints it."""
+"""The catalog of faults, as `raftchaos fault types` prints it.
+
+A *scenario* is a named combination of faults. A fault's *symptom* is what the users of a service would notice.
+"""
 
 from __future__ import annotations
 
@@ -54,10 +57,10 @@ def show_type(name: str, output: str) -> None:
         default = "required" if parameter["required"] else format_value(parameter["default"])
         rows.add_row(parameter["name"], escape(default), escape(parameter["description"]))
     lines = [f"[bold]{name}[/] ({data['kind']}): {escape(data['summary'])}"]
-    for need in fault.needs:
-        requirement = capabilities.REQUIREMENTS[need]
-        missing = capabilities.check_requirement(need)
-        availability = f"[red]{escape(missing)}[/] ({escape(requirement.remedy)})" if missing else "here"
+    for requirement_name in fault.needs:
+        requirement = capabilities.REQUIREMENTS[requirement_name]
+        missing_reason = capabilities.check_requirement(requirement_name)
+        availability = f"[red]{escape(missing_reason)}[/] ({escape(requirement.remedy)})" if missing_reason else "here"
         lines.append(f"needs {escape(requirement.meaning)}: {availability}")
     if fault.protocol:
         lines.append(f"works on {escape(fault.protocol)} streams")

@@ -1,7 +1,7 @@
 """Style tags in lines of text, such as `[red]failed[/]`.
 
-The syntax is a subset of rich's console markup, so the same text works in a table cell. Lines are converted here
-because importing rich would be a large part of the run time of a command that prints no table.
+The syntax is a subset of the console markup of the library rich, so the same text works in a rich table. This module
+converts plain lines itself, because importing rich would noticeably slow down a command that prints no table.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ def render_markup(markup: str, *, color: bool) -> str:
         tag = match["tag"]
         if is_escaped or tag not in _ANSI_SEQUENCES:
             return prefix + tag
-        return prefix + _ANSI_SEQUENCES[tag] if color else prefix
+        if not color:
+            return prefix
+        return prefix + _ANSI_SEQUENCES[tag]
 
     return _TAG.sub(replace_tag, markup)

@@ -1,4 +1,7 @@
-"""The table of nodes that `raftchaos status` and `raftchaos node list` print."""
+"""The table of nodes that `raftchaos status` and `raftchaos node list` print.
+
+A *run* is one step of an experiment on one node. A *drained* node accepts no new runs.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,19 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
         "node", "status", "role", "API", "labels", "proxies", "live runs", right=["live runs"], no_wrap=["node", "API"]
     )
     for node in nodes:
-        role = "leader" if node.leader else node.role or "-"
-        entries = "entry" if node.behind == 1 else "entries"
-        behind = f" ({node.behind} log {entries} behind)" if node.behind else ""
-        status = colorize(node.status) + (f", {colorize('drained')}" if node.drained else "")
+        role = "leader" if node.leader else (node.role or "-")
+        entry_noun = "entry" if node.behind == 1 else "entries"
+        lag_suffix = f" ({node.behind} log {entry_noun} behind)" if node.behind else ""
+        status = colorize(node.status)
+        if node.drained:
+            status += f", {colorize('drained')}"
+        if node.reasons:
+            status += f" ({escape('; '.join(node.reasons))})"
         labels = ", ".join(f"{key}={value}" for key, value in sorted(node.labels.items()))
         rows.add_row(
             escape(node.name),
-            status + (f" ({escape('; '.join(node.reasons))})" if node.reasons else ""),
-            colorize(role) + behind,
+            status,
+            colorize(role) + lag_suffix,
             escape(node.api_address),
             escape(labels),
             escape(", ".join(node.proxies)),

@@ -1,7 +1,9 @@
 """The output of commands: tables and lines for people, JSON and YAML for programs.
 
-Text from documents and peers is untrusted. Its control characters are escaped before it reaches the terminal, and
-`escape` also keeps it from being read as markup. Commands that a message suggests get the user's `--peer` option.
+Text from documents and from the cluster is untrusted. Its control characters are escaped before it reaches the
+terminal, and `escape` also keeps it from being read as *markup* (style tags such as `[red]`).
+
+If the user chose a server with `--peer`, that option is added to every command that a message suggests.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ _CONTROL_ESCAPES = {
 UNLIMITED_WIDTH = 1_000_000
 """The width of a pipe or file, in which nothing should be wrapped or truncated."""
 PEERS_META_KEY = "raftchaos.asked"
-"""The key in click's `Context.meta` for the value of `--peer`. It is set only if that differs from the default."""
+"""The key in click's `Context.meta` for the value of `--peer`. It is absent if the option has its default."""
 
 
 class OutputClosedError(Exception):
@@ -230,7 +232,9 @@ def print_note(text: str) -> None:
 def typed_arguments() -> tuple[str, ...]:
     """Return the words that the user typed after `raftchaos`."""
     context = click.get_current_context(silent=True)
-    return tuple((context and context.obj) or ())
+    if context is None or not context.obj:
+        return ()
+    return tuple(context.obj)  # `raftchaos.cli.main` stores the arguments there.
 
 
 def typed_command() -> str:
@@ -260,8 +264,8 @@ def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, cl
 
 
 def command_with_peer(root: click.Command, command_line: str, peers: str) -> str:
-    """Add `--peer` to a raftchaos command line if its command has that option and it is not given yet."""
-    invocation, arrow, file = command_line.partition(" > ")
+    """Add `--peer` to a raftchaos command line, if the command accepts that option and does not have it yet."""
+    invocation, redirect_operator, redirect_target = command_line.partition(" > ")
     arguments = invocation.split()
     options = {argument.partition("=")[0] for argument in arguments}
     if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
@@ -269,7 +273,7 @@ def command_with_peer(root: click.Command, command_line: str, peers: str) -> str
     _, command = find_command(root, arguments[1:])
     if not any(parameter.name == "peers" for parameter in command.params):
         return command_line
-    return f"{invocation} --peer {peers}{arrow}{file}"
+    return f"{invocation} --peer {peers}{redirect_operator}{redirect_target}"
 
 
 def text_with_peer(root: click.Command, text: str, peers: str) -> str:
@@ -412,7 +416,7 @@ def format_age(wall_ms: int | float | None, now_ms: float) -> str:
 
 def format_duration(seconds: float) -> str:
     """Format a duration in seconds, minutes, hours or days, using the largest unit that fits at least twice."""
-    for limit, unit, size in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
-        if seconds < limit:
-            return f"{seconds / size:.0f} {unit}"
+    for limit_seconds, unit, unit_seconds in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
+        if seconds < limit_seconds:
+            return f"{seconds / unit_seconds:.0f} {unit}"
     return f"{seconds / 86_400:.0f} d"

@@ -1,4 +1,8 @@
-"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change."""
+"""The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change.
+
+A *task* is a submitted experiment, and a *run* is one of its steps on one node. An *exploration* is a task that
+searches for *weak spots*, the smallest sets of faults that break a service.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +79,8 @@ class ExplorationProgress:
             return None
         from raftchaos.report.weak_spots import describe_weak_spots, format_weak_spot, search_progress
 
-        for spot in describe_weak_spots(view.exploration, view.findings)[self._announced_counts.get(view.id, 0) :]:
+        announced_count = self._announced_counts.get(view.id, 0)
+        for spot in describe_weak_spots(view.exploration, view.findings)[announced_count:]:
             self._announced_counts[view.id] = spot.number
             self._print_line(format_weak_spot(spot))
         return search_progress(view.exploration, view.findings)
@@ -105,10 +110,11 @@ class LineDisplay:
                 self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
         if (search_progress := self._search.update(view)) and view.findings:
             _, line = search_progress
-            # The first request forces a new line. Otherwise the display would still say "waiting for requests".
-            self._print_if_changed(
-                "search", f"{view.findings.seconds // SEARCH_INTERVAL_SECONDS} {view.findings.requests > 0}", line
-            )
+            # A new line is printed once per interval, and also as soon as the first request arrives. Otherwise the
+            # display would still say "waiting for requests".
+            interval_number = view.findings.seconds // SEARCH_INTERVAL_SECONDS
+            has_requests = view.findings.requests > 0
+            self._print_if_changed("search", f"{interval_number} {has_requests}", line)
         if has_ended:  # The runs ended before the task, so they are printed first.
             self._print_if_changed("task", view.status, f"task {view.id}: {view.status}")
 
@@ -156,12 +162,12 @@ class BarDisplay:
         grid.add_row(
             f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(task_progress(view, now_ms)), ""
         )
-        visible, hidden_count = select_visible_runs(
+        visible_runs, hidden_count = select_visible_runs(
             list(runs_of(view)), shutil.get_terminal_size().lines - RESERVED_LINES
         )
         if hidden_count:
             grid.add_row(f"  … {hidden_count} more runs", "", "", "")
-        for step, run in visible:
+        for step, run in visible_runs:
             name = f"  {step.index + 1} {escape(step.name)}"
             grid.add_row(name, escape(run.node), progress_bar(run_progress(run, now_ms)), colorize(run.status))
         activity = current_activity(view)
@@ -169,7 +175,7 @@ class BarDisplay:
 
 
 def task_progress(view: TaskView, now_ms: float) -> float:
-    """Return a task's progress from 0 to 1: the peer's last report plus what its runs have advanced since."""
+    """Return a task's progress from 0 to 1: the last reported progress, extrapolated to `now_ms`."""
     progress = view.progress
     reported_ms = view.now_ms or now_ms
     total_seconds = sum(step.duration_seconds + step.delay_before_seconds for step in view.steps)
@@ -183,18 +189,20 @@ def task_progress(view: TaskView, now_ms: float) -> float:
     return min(progress, 1.0)
 
 
-def select_visible_runs(runs: list[tuple[StepView, RunView]], lines: int) -> tuple[list[tuple[StepView, RunView]], int]:
-    """Return the runs that fit on `lines` lines, in their original order, and the number of hidden runs.
+def select_visible_runs(
+    runs: list[tuple[StepView, RunView]], line_count: int
+) -> tuple[list[tuple[StepView, RunView]], int]:
+    """Return the runs that fit on `line_count` lines, in their original order, and the number of hidden runs.
 
     Unfinished runs have priority, followed by the last of the finished runs.
     """
-    capacity = max(lines, MIN_RUN_LINES)
+    capacity = max(line_count, MIN_RUN_LINES)
     if len(runs) <= capacity:
         return runs, 0
-    unfinished = [index for index, (_, run) in enumerate(runs) if not run.ended_ms]
-    finished = [index for index, (_, run) in enumerate(runs) if run.ended_ms]
-    visible = sorted([*unfinished, *reversed(finished)][:capacity])
-    return [runs[index] for index in visible], len(runs) - capacity
+    unfinished_indexes = [index for index, (_, run) in enumerate(runs) if not run.ended_ms]
+    finished_indexes = [index for index, (_, run) in enumerate(runs) if run.ended_ms]
+    visible_indexes = sorted([*unfinished_indexes, *reversed(finished_indexes)][:capacity])
+    return [runs[index] for index in visible_indexes], len(runs) - capacity
 
 
 def run_progress(run: RunView, now_ms: float) -> float:

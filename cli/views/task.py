@@ -1,5 +1,9 @@
 """The formatting of tasks: their steps, runs, probe results and verdicts.
 
+A *task* is a submitted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated health check of
+the service. An *exploration* is a task that searches for *weak spots*, the smallest sets of faults that break the
+service. The *touched* count of a fault is the number of requests, bytes or other units that it affected.
+
 A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
 """
 
@@ -111,7 +115,7 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         *(["reason"] if has_reasons else []),
     ]
     rows = table(*columns, right=numeric_columns, no_wrap=["node", "status"])
-    for step, run in sorted(runs_of(view), key=lambda pair: pair[1].iteration):
+    for step, run in sorted(runs_of(view), key=_iteration_of):
         rows.add_row(
             *([str(run.iteration)] if has_iterations else []),
             escape(step.name),
@@ -131,9 +135,14 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
-    if view.shed:  # These details were dropped from the stored task to limit its size.
-        parts.append(f"[dim]{', '.join(view.shed)}: see `raftchaos report {escape(view.id)}`[/]")
+    if dropped_details := view.shed:  # These were dropped from the stored task to limit its size.
+        parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
     return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
+
+
+def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
+    _, run = step_and_run
+    return run.iteration
 
 
 def is_uneventful_exploration(view: TaskView) -> bool:
@@ -159,6 +168,7 @@ def _service_parts(view: TaskView) -> list[RenderableType]:
         numeric_columns.append("not asked")
     rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
+        # These are the numbers of all checks, of failed checks, and of checks that could not run.
         counts = (probe.asked, probe.bad, probe.unknown)
         rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
     traffic_lines = [f"requests through the proxies: {escape(view.service.clients)}"] if view.service.clients else []
@@ -191,7 +201,7 @@ def search_parts(view: TaskView) -> list[RenderableType]:
 
 
 def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
-    """Return a table of each probe's latency percentiles in each window, beside its objective."""
+    """Return a table of each probe's latency percentiles before, during and after the faults, with its limit."""
     numeric_columns = ["p50", "p95", "p99", "promised"]
     rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
@@ -218,7 +228,9 @@ def _verdict_part(view: TaskView) -> list[RenderableType]:
     verdict_line = f"verdict {colorize(view.verdict)}" + (f": {escape(explanation)}" if explanation else "")
     causes = typical_causes(view)
     parts = [f"look for {causes}"] if causes else []
-    return [*parts, f"{verdict_line}; {NO_VERDICT_HINT}" if view.verdict == Verdict.OBSERVED else verdict_line]
+    if view.verdict == Verdict.OBSERVED:
+        verdict_line += f"; {NO_VERDICT_HINT}"
+    return [*parts, verdict_line]
 
 
 def disabled_safety_nets_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
@@ -270,5 +282,6 @@ def format_active_seconds(run: RunView, planned_seconds: float) -> str:
     if not run.active_ms or not run.ended_ms:
         return "-"
     seconds = max(0, run.ended_ms - run.active_ms) / 1000
-    is_upper_bound = run.reason in UNOBSERVED_END_REASONS or 0 < planned_seconds < seconds - LATE_REPORT_SECONDS
+    was_reported_late = planned_seconds > 0 and seconds - LATE_REPORT_SECONDS > planned_seconds
+    is_upper_bound = run.reason in UNOBSERVED_END_REASONS or was_reported_late
     return f"{'≤ ' if is_upper_bound else ''}{seconds:.1f}"

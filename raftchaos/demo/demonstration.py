@@ -1,7 +1,10 @@
 """The script of `raftchaos demo`.
 
-It starts a cluster and a shop, and runs the same experiment against two releases of the shop. It kills the leader
-during the second run, and finally verifies that no fault or process is left behind.
+The script starts a shop and a cluster of *peers* (raftchaos servers), and runs the same experiment against two releases
+of the shop. It kills the cluster's leader during the second experiment, and finally verifies that no fault or process
+is left behind.
+
+A *task* is a submitted experiment, and a *run* is one of its steps on one peer.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ class DemoOutcome(ApiObject, frozen=True):
         """The exit code of the command, which is 0 if everything went as expected."""
         if self.faults_left or self.failover.fault_off_seconds is None:
             return RevertFailed.spec.exit_code
-        return int(bool(self.problems))
+        return 1 if self.problems else 0
 
 
 def demo_experiment(url: str) -> dict[str, Any]:
@@ -90,7 +93,7 @@ def demo_experiment(url: str) -> dict[str, Any]:
 
 
 class Demonstration:
-    """A single run of the demonstration. `run` may only be called once."""
+    """A single execution of the demonstration. Its method `run` may only be called once."""
 
     def __init__(self, on_message: Callable[[str], None], on_task_update: Callable[[TaskView], None]) -> None:
         """Set the callbacks that receive progress messages and each new state of the task."""
@@ -160,9 +163,9 @@ class Demonstration:
     async def _run_task(self, client: Client, url: str) -> TaskView:
         """Submit the experiment and wait until it ends."""
         self._latest_view = None
-        accepted = await client.submit(demo_experiment(url))
+        submitted_task = await client.submit(demo_experiment(url))
         try:
-            task = await client.wait(accepted.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
+            task = await client.wait(submitted_task.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
         except TimeoutError:
             raise HostEnvironmentError(f"the task had not ended within {TASK_TIMEOUT_SECONDS:.0f} s") from None
         self._on_message(f"verdict {task.verdict}: {explain_verdict(task)}")
@@ -174,7 +177,7 @@ class Demonstration:
         self._on_task_update(view)
 
     async def _kill_leader_mid_step(self, processes: DemoProcesses, client: Client) -> Failover:
-        """Wait until the middle of the designated step, then kill the leader and restart it."""
+        """Wait until the middle of the step `KILL_STEP_INDEX`, then kill the leader and restart it."""
         while not is_kill_step_active(view := self._latest_view, len(processes.peers)):
             if view is not None and view.status in FINAL_TASK_STATUSES:
                 reason = explain_verdict(view) if view.verdict else view.reason

@@ -1,4 +1,7 @@
-"""A shop for trying out exploration: its services, and one peer with a proxy in front of each.
+"""A shop for trying out *exploration*, the automatic search for sets of faults that break a service.
+
+This module runs the shop's services and one *peer* (a raftchaos server), which has a proxy in front of each service.
+The proxy in front of the shop itself is the *entry*.
 
 The shop has a weak spot that only two simultaneous faults expose: `catalogue` is the fallback for `prices`, and has no
 fallback itself.

@@ -1,4 +1,8 @@
-"""The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting it."""
+"""The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting it.
+
+The leader is one of the cluster's *peers* (raftchaos servers). A peer's proxies run in a child process, the *data
+plane*. That process survives the kill, and must then revert the peer's fault.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ class Failover(ApiObject, frozen=True):
     """The measurements of one leader failover. Times count from the SIGKILL unless noted otherwise."""
 
     killed: str
+    """The name of the killed peer."""
     leader: str
     """The name of the new leader."""
     without_leader_seconds: float
@@ -36,17 +41,17 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     Raises:
         HostEnvironmentError: There is no leader, or the election or the restart takes too long.
     """
-    killed = (await client.status()).leader
-    if killed not in processes.peers:
+    killed_name = (await client.status()).leader
+    if killed_name not in processes.peers:
         raise HostEnvironmentError("there was no leader to kill in the middle of the experiment")
-    peer = processes.peers[killed]
+    peer = processes.peers[killed_name]
     async with Client(
-        [survivor.listen for name, survivor in processes.peers.items() if name != killed], timeout=1.0
+        [survivor.listen for name, survivor in processes.peers.items() if name != killed_name], timeout=1.0
     ) as watcher:
         await watcher.status()  # Connect now, so that the measurement does not include connection setup.
         killed_at = time.monotonic()
         await peer.kill()
-        while (leader := (await watcher.status()).leader) in ("", killed):
+        while (leader := (await watcher.status()).leader) in ("", killed_name):
             if time.monotonic() - killed_at > _TIMEOUT_SECONDS:
                 raise HostEnvironmentError(f"no peer named a new leader within {_TIMEOUT_SECONDS:.0f} s of the kill")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
@@ -61,12 +66,13 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     restarted_at = time.monotonic()
     await peer.start()
     await peer.wait_ready()
-    return Failover(killed, leader, leaderless_seconds, fault_off_seconds, time.monotonic() - restarted_at)
+    return Failover(killed_name, leader, leaderless_seconds, fault_off_seconds, time.monotonic() - restarted_at)
 
 
 def _has_fault(data_dir: Path) -> bool:
     """Return whether a peer's data plane, queried directly, has an active fault. Return False if it is stopped."""
     try:
-        return bool(call_all(data_dir / "proxy", [{"operation": "hello"}])[0]["faults"])
+        (hello_response,) = call_all(data_dir / "proxy", [{"operation": "hello"}])
+        return bool(hello_response["faults"])
     except ProxyUnavailable:
         return False

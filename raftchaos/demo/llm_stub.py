@@ -24,7 +24,7 @@ from raftchaos.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
 _WORD_INTERVAL_SECONDS: Final = 0.01
-_MODEL_TIMEOUT_SECONDS: Final = 0.5  # This is shorter than the one second that probes wait.
+_MODEL_TIMEOUT_SECONDS: Final = 0.5  # An experiment's health checks wait longer, for one second.
 _SSE_DATA_PREFIX = b"data: "
 _END_OF_STREAM = b"[DONE]"
 

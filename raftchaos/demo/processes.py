@@ -1,4 +1,7 @@
-"""Management of the demo's processes: three peers, the shop's front and payments services, and its customers."""
+"""Management of the demo's processes: three peers (raftchaos servers), the shop, and its customers.
+
+The shop consists of two services. Its *front* serves the customers, and calls *payments* through the peers' proxies.
+"""
 
 from __future__ import annotations
 
@@ -61,17 +64,17 @@ class DemoProcesses:
         Args:
             rate: The customers' checkouts per second.
         """
-        payments = f"127.0.0.1:{free_port()}"
+        payments_address = f"127.0.0.1:{free_port()}"
         self.checkout_url = f"http://127.0.0.1:{free_port()}/checkout"
         database = str(self.directory / "shop.sqlite")
         child = self._add_child(
-            "payments", *SHOP_COMMAND, "payments", "--port", _port(payments), "--database", database
+            "payments", *SHOP_COMMAND, "payments", "--port", _port(payments_address), "--database", database
         )
         await child.start()
-        await child.wait_until_responding(payments, "/healthz")
+        await child.wait_until_responding(payments_address, "/healthz")
         for name, peer in self.peers.items():
-            added = await client.add_proxy(PROXY_NAME, "127.0.0.1:0", payments, peer=peer.listen)
-            self.proxy_addresses[name] = added.listen
+            proxy = await client.add_proxy(PROXY_NAME, "127.0.0.1:0", payments_address, peer=peer.listen)
+            self.proxy_addresses[name] = proxy.listen
         await wait_until_registered(client, PEER_NAMES, PROXY_NAME)
         await self.start_front()
         customers = self._add_child(
@@ -83,13 +86,13 @@ class DemoProcesses:
         """Start the shop's front with additional command-line arguments, replacing any running front."""
         if self._front is not None:
             await self._front.stop()
-        front = self.checkout_url.split("/")[2]
+        front_address = self.checkout_url.split("/")[2]
         proxies = ",".join(self.proxy_addresses.values())
         self._front = self._add_child(
-            "front", *SHOP_COMMAND, "front", "--port", _port(front), "--payments", proxies, *arguments
+            "front", *SHOP_COMMAND, "front", "--port", _port(front_address), "--payments", proxies, *arguments
         )
         await self._front.start()
-        await self._front.wait_until_responding(front, "/healthz")
+        await self._front.wait_until_responding(front_address, "/healthz")
 
     async def stop_all(self) -> list[str]:
         """Stop all processes in reverse order of starting. Return descriptions of any that were left behind."""
@@ -109,10 +112,10 @@ async def wait_until_registered(client: Client, names: Sequence[str], proxy: str
     try:
         async with asyncio.timeout(REGISTRATION_TIMEOUT_SECONDS):
             while True:
-                ready = {
+                ready_names = {
                     node.name for node in await client.nodes() if node.status == "active" and proxy in node.proxies
                 }
-                if ready.issuperset(names):
+                if ready_names.issuperset(names):
                     return
                 await asyncio.sleep(0.1)
     except TimeoutError:

@@ -32,7 +32,7 @@ ITEM_COUNT = 500
 PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.
 STOCK_ATTEMPTS = 3
 PAYMENTS_TIMEOUT_SECONDS = 1.0
-BAGGAGE_HEADER = "baggage"  # The front propagates this header as OpenTelemetry does. Exploration depends on it.
+BAGGAGE_HEADER = "baggage"  # The front forwards this header, which selects the faults for a single request.
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -145,7 +145,8 @@ async def _call_dependency(request: web.Request, addresses: Iterable[str], path:
     status = 502
     for address in addresses:
         try:
-            url = f"{address if HTTPS_PREFIX in address else HTTP_PREFIX + address}/{path}"
+            base_url = address if HTTPS_PREFIX in address else HTTP_PREFIX + address
+            url = f"{base_url}/{path}"
             async with request.app[SESSION].get(url, params={"item": item}, headers=propagated_headers) as response:
                 if response.status == 200:
                     return 200, await response.json()

@@ -1,7 +1,10 @@
-"""The result types of the MCP tools.
+"""The result types of the MCP (Model Context Protocol) tools, which AI assistants call.
 
-They are condensed versions of the API's responses, because an assistant's context window is limited. Times are in
-seconds.
+The results are condensed versions of the API's responses, because an assistant's context window is limited. Times are
+in seconds. Field names are part of the tools' output, so they must stay stable.
+
+A *peer* is a raftchaos server, which experiments refer to as a *node*. A *halt* is an emergency stop of all faults. An
+*exploration* is an experiment that searches for the faults that break a service.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class Node:
     name: str
     status: str
     drained: bool
+    """Whether the node is closed to new experiments."""
     labels: dict[str, str]
     environment: str
     """The only environment for which the node accepts experiments. If empty, it accepts all."""
@@ -185,6 +189,7 @@ class Task:
     verdict: str
     """The verdict: passed, failed, inconclusive, or observed (no steady state). It is empty until the task ends."""
     why: str
+    """The explanation of the verdict or, until the task ends, of its current status."""
     progress: float
     """The completed fraction of the task, from 0 to 1."""
     findings: list[str]

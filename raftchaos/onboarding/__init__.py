@@ -1,15 +1,15 @@
 """Onboarding of new users: the logic behind `raftchaos init` and `raftchaos doctor`.
 
 `init` starts from the user's *service*, the program under test. It discovers the service's *dependencies*, such as
-databases and other services, plans a peer with a proxy in front of each, and generates first experiments. `doctor` runs
-*preflight checks*, which show whether a peer can run on this machine and which faults it could inject. Prompts and
-terminal output belong to `raftchaos.cli`.
+databases and other services. It then plans a *peer* (a raftchaos server) with a proxy in front of each dependency, and
+generates the first experiments. `doctor` runs *preflight checks*, which show whether a peer can run on this machine and
+which faults it could inject. Prompts and terminal output belong to `raftchaos.cli`.
 
 - `service` parses the service's address and checks how it responds.
 - `dependencies` infers its dependencies from this machine's TCP sockets.
 - `clusters` detects the dependencies that redirect their clients to other servers, such as Kafka.
 - `experiments` assigns names and ports to the proxies, and generates the experiments.
-- `explore` generates a first search for weak spots.
+- `explore` generates a first search for weak spots, the smallest sets of faults that break the service.
 - `peer` assembles the configuration of the first peer.
 - `preflight` holds the checks of `doctor`.
 """

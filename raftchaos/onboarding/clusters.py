@@ -36,8 +36,8 @@ async def _detect_cluster_kind(address: str) -> str:
 
     Only servers that appear to be Redis are queried, because other servers would log an error.
     """
-    host, port, https = parse_service(address)
-    if https or port in _CLUSTER_KINDS_BY_PORT:
+    host, port, is_https = parse_service(address)
+    if is_https or port in _CLUSTER_KINDS_BY_PORT:
         return _CLUSTER_KINDS_BY_PORT.get(port, "")
     service = await asyncio.to_thread(service_at, host, port)
     if service == "Kafka" or "kafka" in host or (not service and port in _EXTRA_KAFKA_PORTS):

@@ -40,7 +40,7 @@ _FIRST_EPHEMERAL_PORT: Final = 32_768
 """The start of the range from which the kernel assigns client ports."""
 
 _MIN_PROGRAM_NAME_LENGTH: Final = 4
-"""A shorter name could be the prefix of a service's name by chance."""
+"""The shortest program name that is compared with service names. A shorter one could match by chance."""
 # The ranks of suggested dependencies, most likely first.
 _RANK_USED_BY_SERVICE: Final = 0
 _RANK_WELL_KNOWN_IN_USE: Final = 1
@@ -59,6 +59,12 @@ class Socket(NamedTuple):
     pid: int | None
     """A process that holds the socket, or None if that process has ended or is hidden from this user."""
 
+    @property
+    def local_port(self) -> int:
+        """The port of the local address."""
+        _, port = self.local
+        return port
+
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
@@ -74,6 +80,13 @@ class Dependency:
     """Whether the service itself is connected to the server."""
 
 
+class _RankedDependency(NamedTuple):
+    """A suggested dependency with its rank. A lower rank is more likely."""
+
+    rank: int
+    dependency: Dependency
+
+
 def list_tcp_sockets() -> list[Socket]:
     """Return the TCP sockets in this process's network namespace, as far as the kernel reveals them."""
     unique_sockets: dict[Socket, None] = {}
@@ -87,7 +100,8 @@ def list_tcp_sockets() -> list[Socket]:
 
 def _normalize_address(address: tuple[str, int]) -> TcpAddress:
     """Convert an IPv4-mapped IPv6 address to plain IPv4."""
-    return re.sub(r"^::ffff:(?=\d+\.)", "", address[0], flags=re.IGNORECASE), address[1]
+    host, port = address
+    return re.sub(r"^::ffff:(?=\d+\.)", "", host, flags=re.IGNORECASE), port
 
 
 def service_for_program(program: str) -> str:
@@ -108,10 +122,11 @@ def service_at(host: str, port: int) -> str:
     """
     if port in SERVICES_BY_PORT or not _is_local_host(host):
         return SERVICES_BY_PORT.get(port, "")
-    listening = [
-        tcp_socket for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None and tcp_socket.local[1] == port
+    listeners = [
+        tcp_socket for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None and tcp_socket.local_port == port
     ]
-    return next(filter(None, map(service_for_program, find_socket_owners(listening, 0).names.values())), "")
+    programs = find_socket_owners(listeners, service_port=0).names.values()
+    return next(filter(None, map(service_for_program, programs)), "")
 
 
 def rank_dependencies(
@@ -124,8 +139,8 @@ def rank_dependencies(
     """Return the likely dependencies of a service, most likely first.
 
     The servers to which the service is connected come first. Next are well-known servers, such as databases, that other
-    processes use or that listen on this machine, since the service's connection pool may be empty at the moment. Last
-    are the servers used by processes that this user cannot see.
+    processes use or that listen on this machine. These are included because the service's connection pool may be empty
+    at the moment. Last are the servers used by processes that this user cannot see.
 
     Args:
         service_port: The service's port on this machine, or 0 if it runs elsewhere.
@@ -135,21 +150,24 @@ def rank_dependencies(
             depends on the upstream.
     """
     tcp_sockets = list(tcp_sockets)
-    listeners = {tcp_socket.local[1]: tcp_socket for tcp_socket in tcp_sockets if tcp_socket.remote is None}
-    ranked: dict[TcpAddress, tuple[int, Dependency]] = {}
+    listeners = {tcp_socket.local_port: tcp_socket for tcp_socket in tcp_sockets if tcp_socket.remote is None}
+    ranked: dict[TcpAddress, _RankedDependency] = {}
 
     def identify(server: TcpAddress) -> str:
+        """Return the kind of a well-known server, or an empty string."""
+        _, port = server
         listener = _local_listener(server, listeners)
         program = process_names.get(listener.pid or 0, "") if listener is not None else ""
-        return SERVICES_BY_PORT.get(server[1]) or service_for_program(program)
+        return SERVICES_BY_PORT.get(port) or service_for_program(program)
 
     def suggest(server: TcpAddress, rank: int, client_pid: int | None = None) -> None:
         host, port = server
-        key = ("", port) if _is_local_host(host) else server
-        if key not in ranked or rank < ranked[key][0]:
+        key = ("", port) if _is_local_host(host) else server  # All local addresses count as the same host.
+        if key not in ranked or rank < ranked[key].rank:
             address = format_address("127.0.0.1" if is_wildcard(host) else host, port)
             client_name = process_names.get(client_pid, "") if client_pid is not None else ""
-            ranked[key] = rank, Dependency(address, identify(server), client_name, rank == _RANK_USED_BY_SERVICE)
+            dependency = Dependency(address, identify(server), client_name, rank == _RANK_USED_BY_SERVICE)
+            ranked[key] = _RankedDependency(rank, dependency)
 
     for tcp_socket in tcp_sockets:
         server = tcp_socket.remote or tcp_socket.local
@@ -160,7 +178,7 @@ def rank_dependencies(
         if tcp_socket.remote is None:
             if identify(server):
                 suggest(server, _RANK_WELL_KNOWN_LISTENING)
-        elif tcp_socket.local[1] in listeners or host.lower().startswith("fe80:"):
+        elif tcp_socket.local_port in listeners or host.lower().startswith("fe80:"):
             continue  # The connection is inbound, or its link-local address is unusable without an interface.
         elif tcp_socket.pid in service_pids:
             suggest(server, _RANK_USED_BY_SERVICE, tcp_socket.pid)
@@ -172,7 +190,9 @@ def rank_dependencies(
             and (listener is not None or not _is_local_host(host))
         ):
             suggest(server, _RANK_UNKNOWN_CLIENT)
-    ordered = sorted(ranked.values(), key=lambda entry: (entry[0], not entry[1].service, entry[1].address))
+    ordered = sorted(
+        ranked.values(), key=lambda entry: (entry.rank, not entry.dependency.service, entry.dependency.address)
+    )
     return [dependency for _, dependency in ordered][:MAX_SUGGESTIONS]
 
 
@@ -209,11 +229,12 @@ def find_socket_owners(tcp_sockets: Iterable[Socket], service_port: int) -> Sock
             owners.names[pid] = process.name()
             if any(Path(argument).name.partition(".")[0] == "raftchaos" for argument in process.cmdline()[:6]):
                 owners.raftchaos_pids.add(pid)
-    for pid in {
+    service_listener_pids = {
         tcp_socket.pid
         for tcp_socket in tcp_sockets
-        if tcp_socket.remote is None and tcp_socket.local[1] == service_port and tcp_socket.pid is not None
-    }:
+        if tcp_socket.remote is None and tcp_socket.local_port == service_port and tcp_socket.pid is not None
+    }
+    for pid in service_listener_pids:
         # A parent may hold the port while its workers hold the connections.
         with contextlib.suppress(psutil.Error):
             owners.service_pids.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})

@@ -1,6 +1,8 @@
 """Generation of the proxies and first experiments that `raftchaos init` writes.
 
-Each dependency gets one proxy, and one experiment for each of four failure modes: slow, hanging, down and flapping.
+A *dependency* is a server that the user's service calls, such as a database. Each dependency gets one proxy, and one
+experiment for each of four failure modes: slow, hanging, down and flapping. A *clustered* dependency, such as Kafka,
+announces further servers to its clients, and each of those needs a proxy port too.
 """
 
 from __future__ import annotations
@@ -109,24 +111,25 @@ def parse_dependency(text: str) -> tuple[str, str]:
     reject_unix_socket(
         address, "a proxy relays TCP: let the service connect to a port, such as 127.0.0.1:5432 for PostgreSQL"
     )
-    host, port, https = parse_service(address, what="a dependency")
-    # api.stripe.com becomes "stripe".
-    name = name or _default_name(".".join(host.split(".")[-2:]) if https else host, port)
+    host, port, is_https = parse_service(address, what="a dependency")
+    # An HTTPS service is named after its domain, so api.stripe.com becomes "stripe".
+    domain = ".".join(host.split(".")[-2:])
+    name = name or _default_name(domain if is_https else host, port)
     if not is_name(name) or len(name) > _MAX_DEPENDENCY_NAME_LENGTH:
         rule = f"at most {_MAX_DEPENDENCY_NAME_LENGTH} lower-case letters, digits and inner hyphens"
         raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
-    scheme = HTTPS_PREFIX if https else ""
+    scheme = HTTPS_PREFIX if is_https else ""
     return name, scheme + format_address(host, port)
 
 
 def _default_name(host: str, port: int) -> str:
     """Name a dependency after its kind of service, or else the first label of its host name, or else its port."""
     name = service_at(host, port)
-    if not name and not re.fullmatch(r"[0-9.]+|.*:.*|localhost", host):
+    is_ip_or_localhost = re.fullmatch(r"[0-9.]+|.*:.*|localhost", host)
+    if not name and not is_ip_or_localhost:
         name = host.partition(".")[0]
-    return (
-        re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_MAX_DEPENDENCY_NAME_LENGTH].strip("-") or f"port-{port}"
-    )
+    sanitized_name = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:_MAX_DEPENDENCY_NAME_LENGTH].strip("-")
+    return sanitized_name or f"port-{port}"
 
 
 def plan_proxies(
@@ -153,7 +156,7 @@ def plan_proxies(
     reserved_ports |= {
         port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_port_range(proxy.cluster)[1]
     }
-    planned: dict[str, PlannedProxy] = {}
+    proxies_by_name: dict[str, PlannedProxy] = {}
     for upstream, name in names_by_upstream.items():
         proxy = existing_by_upstream.get(upstream)
         if proxy is None:
@@ -172,13 +175,13 @@ def plan_proxies(
             candidate_names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
             used_names = {
                 used_name
-                for other in (*planned.values(), *existing_by_upstream.values())
+                for other in (*proxies_by_name.values(), *existing_by_upstream.values())
                 for used_name in _reserved_names(other.name, other.cluster)
             }
             free_name = next(name for name in candidate_names if used_names.isdisjoint(_reserved_names(name, cluster)))
             proxy = PlannedProxy(free_name, format_address(host, port), upstream, cluster)
-        planned[proxy.name] = proxy
-    return list(planned.values())
+        proxies_by_name[proxy.name] = proxy
+    return list(proxies_by_name.values())
 
 
 def _reserved_names(name: str, cluster: str) -> list[str]:

@@ -1,4 +1,8 @@
-"""Generation of the first exploration (search for weak spots), which `raftchaos init` offers."""
+"""Generation of the first exploration, which `raftchaos init` offers.
+
+An *exploration* is an experiment that searches for *weak spots*: the smallest sets of faults that break a service. It
+sends its own requests, the *load*, to a proxy in front of the service, the *entry*.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from raftchaos.onboarding.service import Service
 
 EXPLORATION_NAME: Final = "weak-spots"
 _HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
-"""The services that may speak HTTP. The empty name is an unknown service, whose protocol a dry run reveals."""
+"""The services that may speak HTTP. The empty name stands for an unknown service."""
 _REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
 _DEADLINE_SECONDS: Final = 300
 
@@ -30,7 +34,7 @@ def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
 def generate_exploration(
     service: Service, criteria: HealthCriteria, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
 ) -> Json:
-    """Return an exploration with its own load, in which each possible HTTP dependency is down or too slow."""
+    """Return an exploration that makes dependencies fail or respond too slowly, if they may speak HTTP."""
     url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
     expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
     return {
@@ -62,5 +66,5 @@ def generate_exploration(
 
 
 def _may_speak_http(address: str) -> bool:
-    _, port, https = parse_service(address)
-    return https or SERVICES_BY_PORT.get(port, "") in _HTTP_SERVICES
+    _, port, is_https = parse_service(address)
+    return is_https or SERVICES_BY_PORT.get(port, "") in _HTTP_SERVICES

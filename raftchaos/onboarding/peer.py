@@ -1,4 +1,4 @@
-"""Planning of the peer that runs a new user's first experiments: its name, its ports and its proxies."""
+"""Planning of the peer (raftchaos server) that runs a new user's first experiments: name, ports and proxies."""
 
 from __future__ import annotations
 
@@ -62,25 +62,29 @@ def plan_peer(
         InvalidDocument: The configuration file is invalid.
     """
     existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
-    existing_entries = existing_settings.get("proxies", [])
+    existing_proxy_configs = existing_settings.get("proxies", [])
     existing_proxies = [
         PlannedProxy(proxy["name"], proxy["listen"], proxy["upstream"], proxy.get("cluster", ""))
-        for proxy in existing_entries
+        for proxy in existing_proxy_configs
     ]
-    container = container_address(service.port, process_command_lines()) if service.is_local else ""
-    busy_ports = {tcp_socket.local[1] for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None}
+    container_host = container_address(service.port, process_command_lines()) if service.is_local else ""
+    busy_ports = {tcp_socket.local_port for tcp_socket in list_tcp_sockets() if tcp_socket.remote is None}
     dependency_proxies = plan_proxies(
-        dependencies, local_address_for(container or service.host, service.port), busy_ports, existing_proxies, clusters
+        dependencies,
+        local_address_for(container_host or service.host, service.port),
+        busy_ports,
+        existing_proxies,
+        clusters,
     )
-    # Only the peer's own load uses the entry proxy, so it listens on loopback.
+    # The entry proxy only receives requests that the peer itself generates, so it listens on loopback.
     entry_upstreams = [("service", format_address(service.host, service.port))] if entry else []
     entry_proxies = plan_proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
-    proxy_entries = [
-        *existing_entries,
+    proxy_configs = [
+        *existing_proxy_configs,
         *(proxy.to_config() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
     ]
     settings = existing_settings or {**_name_settings(config.parent), **_port_settings(busy_ports)}
-    return PlannedPeer({**settings, "proxies": proxy_entries}, dependency_proxies, *entry_proxies)
+    return PlannedPeer({**settings, "proxies": proxy_configs}, dependency_proxies, *entry_proxies)
 
 
 def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
@@ -105,7 +109,9 @@ def _name_settings(folder: Path) -> dict[str, str]:
     try:
         while default_data_dir(name).exists():
             name = f"{base_name[:58]}-{next(numbers)}"  # With four digits, this is still a DNS label of 63 characters.
-        usable = check_disk(default_data_dir(name)).state == "ok"
+        is_default_dir_usable = check_disk(default_data_dir(name)).state == "ok"
     except (OSError, HostEnvironmentError):
-        usable = False
-    return {"name": name, **({} if usable else {"data-dir": str(absolute_path(folder) / "data")})}
+        is_default_dir_usable = False
+    if is_default_dir_usable:
+        return {"name": name}
+    return {"name": name, "data-dir": str(absolute_path(folder) / "data")}

@@ -1,4 +1,4 @@
-"""Preflight checks that show whether a peer can run on this machine, and which faults it could not inject.
+"""Preflight checks that show whether a peer (a raftchaos server) can run here, and which faults it cannot inject.
 
 The checks need no running peer and change nothing.
 """
@@ -63,17 +63,21 @@ def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
 
 def _check_python() -> Check:
     versions = f"{platform.python_version()} on {platform.system()} {platform.release()}"
-    missing = []
+    missing_packages = []
     for requirement in metadata.requires("raftchaos") or []:
         name = re.split(r"[^A-Za-z0-9._-]", requirement)[0]
         try:
             if "extra ==" not in requirement:
                 metadata.version(name)
         except metadata.PackageNotFoundError:
-            missing.append(name)
-    if missing:
+            missing_packages.append(name)
+    if missing_packages:
         return Check(
-            "Python", "failed", f"{versions}, without {', '.join(missing)}", ("peers",), "pip install raftchaos"
+            "Python",
+            "failed",
+            f"{versions}, without {', '.join(missing_packages)}",
+            ("peers",),
+            "pip install raftchaos",
         )
     return Check("Python", "ok", versions)
 
@@ -99,11 +103,12 @@ def check_disk(data_dir: Path) -> Check:
 
 
 def _check_ports(settings: PeerSettings) -> Check:
-    addresses = [settings.listen, settings.raft_listen, *(proxy[1] for proxy in settings.proxies)]
+    proxy_addresses = [listen for _name, listen, *_ in settings.proxies]
+    addresses = [settings.listen, settings.raft_listen, *proxy_addresses]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
     listeners = [listener for listener in list_tcp_sockets() if listener.remote is None]
-    names = find_socket_owners(listeners, 0).names
-    owners = {listener.local[1]: names.get(listener.pid or 0, "another program") for listener in listeners}
+    names = find_socket_owners(listeners, service_port=0).names
+    owners = {listener.local_port: names.get(listener.pid or 0, "another program") for listener in listeners}
     ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
     conflicts = [f"{owners[port]} is using {address}" for address, port in ports.items() if port in owners]
     if conflicts:
@@ -126,26 +131,27 @@ def _check_sandbox() -> Check:
         errors_by_mechanism = sandbox.detect_protections()
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
         errors_by_mechanism = {"all": str(error)}
-    missing = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
-    if not missing:
+    missing_mechanisms = [f"{mechanism} ({reason})" for mechanism, reason in errors_by_mechanism.items() if reason]
+    if not missing_mechanisms:
         return Check("sandbox", "ok", ", ".join(errors_by_mechanism))
     affected = ("full isolation of probes, hooks, loads and notifiers",)
-    return Check("sandbox", "limited", f"without {', '.join(missing)}", affected, "docs/security.md, The sandbox")
+    return Check(
+        "sandbox", "limited", f"without {', '.join(missing_mechanisms)}", affected, "docs/security.md, The sandbox"
+    )
 
 
 def _check_capabilities() -> Iterator[Check]:
     """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
     faults = list(FAULTS.values())
-    missing: dict[str, Check] = {}
-    for need in capabilities.REQUIREMENTS.values():
-        reason = capabilities.check_requirement(need.name)
+    checks_by_reason: dict[str, Check] = {}
+    for requirement in capabilities.REQUIREMENTS.values():
+        reason = capabilities.check_requirement(requirement.name)
         if not reason:
-            yield Check(need.name, "ok", need.meaning)
+            yield Check(requirement.name, "ok", requirement.meaning)
             continue
-        affected_faults = [fault.type for fault in faults if need.name in fault.needs]
-        check = missing.setdefault(reason, Check(need.name, "limited", reason, (), need.remedy))
-        affects = dict.fromkeys(
-            [*check.affects, *affected_faults, *([need.also_needed_for] if need.also_needed_for else [])]
-        )
-        missing[reason] = check._replace(affects=tuple(affects))
-    yield from missing.values()
+        check = checks_by_reason.setdefault(reason, Check(requirement.name, "limited", reason, (), requirement.remedy))
+        affected_features = [*check.affects, *(fault.type for fault in faults if requirement.name in fault.needs)]
+        if requirement.also_needed_for:
+            affected_features.append(requirement.also_needed_for)
+        checks_by_reason[reason] = check._replace(affects=tuple(dict.fromkeys(affected_features)))
+    yield from checks_by_reason.values()

@@ -53,6 +53,7 @@ class ServiceObservation(NamedTuple):
     status: int = 0
     """The HTTP status, or 0 if there was no HTTP response."""
     milliseconds: float = 0
+    """The response time."""
     problem: str = ""
     """The reason why there was no HTTP response."""
 
@@ -118,7 +119,7 @@ async def observe_service(service: Service) -> tuple[Service, ServiceObservation
 
 
 async def check_readiness(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
-    """Return the current problems: a failure of the service's probe, and any unreachable dependencies."""
+    """Return the current problems: a failure of `probe` (the service's health check), and unreachable dependencies."""
     from raftchaos.probes.base import ProbePolicy
     from raftchaos.probes.runner import create_prober, run_probe_once
 
@@ -141,7 +142,8 @@ async def _check_reachable(address: str) -> str:
     client = ServiceClient(DirectAccess(ProbePolicy(allow_link_local=True)))
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS):
-            await client.check_connection(*parse_service(address)[:2])
+            host, port, _ = parse_service(address)
+            await client.check_connection(host, port)
     except (ProbeUnavailableError, ServiceUnreachableError) as error:
         return f"a proxy cannot relay to {address} from here: {describe_failure(error.failure)}"
     except TimeoutError:
@@ -153,6 +155,7 @@ def local_address_for(host: str, port: int) -> str:
     """Return the address at which a service on `host` can reach this machine. It is loopback for a local service."""
     with contextlib.suppress(OSError):
         address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+        # IPv4 addresses are preferred.
         family, _, _, _, remote_address = min(address_infos, key=lambda address_info: address_info[0] != socket.AF_INET)
         with socket.socket(family, socket.SOCK_DGRAM) as route:
             route.connect(remote_address)  # Connecting a UDP socket selects a route without sending anything.

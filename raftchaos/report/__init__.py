@@ -1,4 +1,4 @@
-"""Render the report of a task as a file for people, for CI, or for other tools.
+"""Render the report of a task (a submitted experiment) as a file for people, for CI, or for other tools.
 
 Every format is a pure function of a `TaskReport`, the record that the API returns.
 Each format has a module of the same name with a function `render`, which is imported only when it is needed:
@@ -12,7 +12,8 @@ The formats share these modules:
 
 - `text`: the formatting of numbers, durations, runs and tables.
 - `advice`: the suggested next steps for each verdict.
-- `weak_spots`: the wording of an exploration's findings, which the CLI, the console and MCP also use.
+- `weak_spots`: the wording of a search for *weak spots*, the minimal sets of faults that break a service. The command
+  line, the web console and the MCP server use it too.
 
 `regression` generates an ordinary experiment that reproduces one weak spot.
 """
@@ -55,4 +56,5 @@ def format_for_path(path: Path) -> str:
     if not matches:
         expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in FORMATS.items())
         raise UsageError(f"unknown report format for {path.name!r}: expected a name that ends with {expected}")
-    return max(matches)[1]
+    _, format_name = max(matches)  # The longest matching extension wins.
+    return format_name

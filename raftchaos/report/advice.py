@@ -1,6 +1,7 @@
 """Suggest next steps to the reader of a report, based on the task's verdict and the category of its reason.
 
-A *search* is an exploration: a task that looks for weak spots, the minimal sets of faults that break a service.
+A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
+pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break a service.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _SERVICE_CATEGORIES: Final = (
     ReasonCategory.STEADY_STATE,
     ReasonCategory.UNHEALTHY_BASELINE,
 )
-"""The categories that mean the same for a search as for any other experiment."""
+"""The reason categories for which a search gets the same advice as any other experiment."""
 
 
 class Advice(NamedTuple):
@@ -91,10 +92,14 @@ def _general_advice(report: TaskReport) -> list[Advice]:
             Advice("Then run the experiment again."),
         ]
     if category is ReasonCategory.STEADY_STATE:
+        # `probe.told` lists the probe's failures.
         failed_probe = next(
             (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.told), None
         )
-        when = f" from {report_text.format_timestamp(failed_probe.told[0].at_ms)} on" if failed_probe else ""
+        when = ""
+        if failed_probe:
+            first_failure = failed_probe.told[0]
+            when = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
         causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
         return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
     if category is ReasonCategory.UNHEALTHY_BASELINE:

@@ -1,4 +1,7 @@
-"""Draw the timeline of a report as SVG: lanes for faults and probes above charts of the client traffic.
+"""Draw the timeline of an experiment's report as SVG: lanes for faults and probes above charts of client traffic.
+
+A *lane* is a row of horizontal bars. A *probe* is a repeated health check, and a *run* is one step of the experiment on
+one node. The *baseline* is the period before the first fault.
 
 All plots share one time axis and are as wide as the page allows. Horizontal positions are therefore percentages, and
 only the curves are scaled, so that text is not distorted.
@@ -46,8 +49,8 @@ STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
 _COLORS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
 """The colors of the light theme, which comes first in the style sheet.
 
-Shapes also carry their colors as attributes, because CI servers strip the styles from reports, and everything would be
-black.
+Shapes also carry these colors as attributes. CI servers strip the styles from reports, and shapes without a color would
+be black.
 """
 
 Values = Sequence[float | None]
@@ -56,7 +59,8 @@ Values = Sequence[float | None]
 def crop_to_timeline(report: TaskReport) -> TaskReport:
     """Return a copy of the report whose series are limited to the period that the timeline shows.
 
-    That is the period with data, with a baseline of about half the length of the experiment before the first fault.
+    The timeline shows only the period that has data. Its baseline is limited to about half the length of the
+    experiment.
     """
     traffic = report.traffic
     task = report.task
@@ -65,12 +69,12 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
     baseline_ms = max(_MIN_BASELINE_MS, (task.ended_ms - origin_ms) // 2)
     points = zip(traffic.requests, *(probe.states for probe in report.probes), strict=True)
     indexes_with_data = (index for index, point in enumerate(points) if any(value is not None for value in point))
-    first = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // step_ms)
-    end = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / step_ms), first + 1)
-    visible = slice(first, end)
+    first_index = max(next(indexes_with_data, 0), (origin_ms - baseline_ms - report.start_ms) // step_ms)
+    end_index = max(len(traffic.requests) - math.ceil(_INCOMPLETE_TAIL_MS / step_ms), first_index + 1)
+    visible = slice(first_index, end_index)
     return replace(
         report,
-        start_ms=report.start_ms + first * step_ms,
+        start_ms=report.start_ms + first_index * step_ms,
         traffic=replace(
             traffic,
             requests=traffic.requests[visible],
@@ -78,7 +82,7 @@ def crop_to_timeline(report: TaskReport) -> TaskReport:
             p50=traffic.p50[visible],
             p95=traffic.p95[visible],
             p99=traffic.p99[visible],
-            hung=tuple(index - first for index in traffic.hung if first <= index < end),
+            hung=tuple(index - first_index for index in traffic.hung if first_index <= index < end_index),
         ),
         probes=tuple(replace(probe, states=probe.states[visible]) for probe in report.probes),
     )
@@ -143,9 +147,9 @@ def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
     rates = [None if count is None else count / step_seconds for count in traffic.requests]
     yield _chart("Requests per second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
 
-    stalled = set(traffic.hung)
+    stalled_indexes = set(traffic.hung)
     percentages = [
-        100.0 if index in stalled else _failure_percentage(total, failed)
+        100.0 if index in stalled_indexes else _failure_percentage(total, failed)
         for index, (total, failed) in enumerate(zip(traffic.requests, traffic.failed, strict=True))
     ]
     failures = [Curve("failed", "failed", percentages)]
@@ -224,13 +228,15 @@ def _bar(axis: TimeAxis, begin_ms: int, end_ms: int, css_class: str, tooltip: st
 
 def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
     """Return the background that shades the periods in which a fault was active."""
-    intervals: list[list[int]] = []
+    periods: list[tuple[int, int]] = []
     for run in sorted((run for _, run in all_runs(report) if run.active_ms), key=lambda run: run.active_ms):
-        if intervals and run.active_ms <= intervals[-1][1]:
-            intervals[-1][1] = max(intervals[-1][1], run.ended_ms)
-        else:
-            intervals.append([run.active_ms, run.ended_ms])
-    return join(*(_bar(axis, begin, end, "shade") for begin, end in intervals))
+        if periods:
+            last_begin_ms, last_end_ms = periods[-1]
+            if run.active_ms <= last_end_ms:  # Overlapping periods are merged.
+                periods[-1] = (last_begin_ms, max(last_end_ms, run.ended_ms))
+                continue
+        periods.append((run.active_ms, run.ended_ms))
+    return join(*(_bar(axis, begin_ms, end_ms, "shade") for begin_ms, end_ms in periods))
 
 
 def _chart(
@@ -321,6 +327,7 @@ def _path_data(values: Values, top: float) -> str:
             continue
         y = 100 - 100 * min(value, top) / top
         is_isolated = command == "M" and (index + 1 == len(values) or values[index + 1] is None)
+        # A lone point would be invisible, so it gets a tiny horizontal line.
         segments.append(f"{command}{index + 0.5:g} {y:.2f}" + ("h.01" if is_isolated else ""))
         command = "L"
     return "".join(segments)

@@ -1,6 +1,9 @@
-"""Render a report as a self-contained HTML page.
+"""Render the report of a task (a submitted experiment) as a self-contained HTML page.
 
 The page loads nothing from any host. Its Content Security Policy allows only its own inline style sheet and script.
+
+A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
+must pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break the service.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ import msgspec
 import yaml
 
 from raftchaos._version import VERSION
-from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, TaskReport
+from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, SearchNote, TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import charts
@@ -100,18 +103,15 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
             for target in run.targets
         }
     )
-    fault_duration = (
-        report_text.format_duration((report.off_ms - task.started_ms) / 1000)
-        if report.off_ms and task.started_ms
-        else "not at all"
-    )
+    fault_duration = "not at all"
+    if report.off_ms and task.started_ms:  # `off_ms` is the time at which the last fault ended.
+        fault_duration = report_text.format_duration((report.off_ms - task.started_ms) / 1000)
+    fault_names = ", ".join(faults)
     recovered_ms = task.service.recovered_ms if task.service else None
     facts = {
         "When": report_text.format_timestamp(task.started_ms or task.submitted_ms),
         "Faults were active": fault_duration,
-        "What was broken": f"{report_text.format_names(targets)} ({', '.join(faults)})"
-        if targets
-        else ", ".join(faults),
+        "What was broken": f"{report_text.format_names(targets)} ({fault_names})" if targets else fault_names,
         "Where": report_text.format_names(nodes),
         "Broke after": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
@@ -131,21 +131,7 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
         tag("li", tag("b", spot.name), f" {spot.effect}", tag("p", spot.evidence, class_="hint"))
         for spot in search.weak_spots
     ]
-    notes = [
-        tag(
-            "li",
-            tag("b", _NOTE_STYLES[note.kind][0], aria_hidden="true"),
-            tag("strong", *_with_code_spans(note.subject)),
-            *_with_code_spans(f": {note.text}."),
-            *(
-                (" ", tag("span", *_with_code_spans(report_text.as_sentence(note.advice)), class_="hint"))
-                if note.advice
-                else ()
-            ),
-            class_=_NOTE_STYLES[note.kind][1],
-        )
-        for note in (*search.warnings, *search.others)
-    ]
+    notes = [_note_item(note) for note in (*search.warnings, *search.others)]
     return _section(
         "Weak spots",
         tag("p", report_text.as_sentence(search.total)),
@@ -153,6 +139,19 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
         tag("ul", *notes, class_="signs") if notes else None,
         tag("p", search.risk, class_="hint") if search.risk else None,
     )
+
+
+def _note_item(note: SearchNote) -> Markup:
+    """Return the list item for a note of a search, with its symbol and its advice."""
+    symbol, verdict = _NOTE_STYLES[note.kind]
+    children = [
+        tag("b", symbol, aria_hidden="true"),
+        tag("strong", *_with_code_spans(note.subject)),
+        *_with_code_spans(f": {note.text}."),
+    ]
+    if note.advice:
+        children += [" ", tag("span", *_with_code_spans(report_text.as_sentence(note.advice)), class_="hint")]
+    return tag("li", *children, class_=verdict)
 
 
 def _with_code_spans(text: str) -> list[str]:
@@ -267,7 +266,10 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
 
 
 def _first_failure(probe: ReportedProbe) -> str:
-    return f"{report_text.time_of_day(probe.told[0].at_ms)}: {probe.told[0].text}" if probe.told else ""
+    failures = probe.told
+    if not failures:
+        return ""
+    return f"{report_text.time_of_day(failures[0].at_ms)}: {failures[0].text}"
 
 
 def _runs_section(report: TaskReport) -> Markup:

@@ -1,7 +1,8 @@
-"""Render reports as JUnit XML, for the test pages of GitLab, Jenkins, GitHub and other CI servers.
+"""Render the reports of experiments as JUnit XML, for the test pages of GitLab, Jenkins and other CI servers.
 
-There is a test case for the verdict, and one for each weak spot, probe, assertion and step. A breach becomes a
-*failure*, an inconclusive result an *error*, and anything that did not take place is *skipped*.
+There is a test case for the verdict, and one for each assertion, step, *probe* (health check) and *weak spot* (a
+minimal set of faults that breaks the service, found by a *search*). A failed check becomes a `failure`, an inconclusive
+result an `error`, and anything that did not take place is `skipped`.
 """
 
 from __future__ import annotations
@@ -111,7 +112,8 @@ def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
     if report_text.caused_verdict(report, probe):
         return _verdict_outcome(report)
-    return ("", "") if probe.asked or probe.unknown else ("skipped", "the probe did not run")
+    has_run = probe.asked or probe.unknown  # These count the checks with and without a result.
+    return ("", "") if has_run else ("skipped", "the probe did not run")
 
 
 def _step_outcome(step: StepView) -> tuple[str, str]:

@@ -1,4 +1,8 @@
-"""Render a report as Markdown, for a pull request or a wiki."""
+"""Render the report of a task (a submitted experiment) as Markdown, for a pull request or a wiki.
+
+A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
+must pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break the service.
+"""
 
 from __future__ import annotations
 
@@ -35,11 +39,11 @@ def _lines(report: TaskReport) -> Iterator[str]:
     if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
-            yield (
-                f"- {report_text.VERDICT_SYMBOLS[report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]]} "
-                f"{_escape(assertion.told)}"
-            )
+            verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]
+            description = assertion.told
+            yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {_escape(description)}"
     yield from ("", "## What was done", "")
+    runs, _ = report_text.runs_for_table(report)
     rows = [
         [
             report_text.step_label(step, run),
@@ -51,7 +55,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             report_text.format_effects(run),
             explain_run_reason(run.reason),
         ]
-        for step, run in report_text.runs_for_table(report)[0]
+        for step, run in runs
     ]
     yield from _table(["step", "fault", "node", "target", "ended as", "active for", "touched", "why"], rows)
     if report.probes:

@@ -1,7 +1,10 @@
 """Generate a regression test for a weak spot: an ordinary experiment that fails until the weak spot is fixed.
 
-A *weak spot* is a minimal set of faults that breaks a service, found by an exploration (*search*). The search's *entry*
-is the proxy in front of the service.
+A *weak spot* is a minimal set of faults that breaks a service. It is found by a *search* (called `Exploration` in the
+model), which tries *candidate* faults on selected requests. The search's *entry* is the proxy in front of the service.
+
+An experiment's *steady state* is the set of health checks (*probes*) that the service must pass, and a *load* is
+traffic that raftchaos itself sends.
 """
 
 from __future__ import annotations
@@ -148,9 +151,8 @@ def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> It
         is_entry_probe = probe.parameters.get("proxy") == exploration.entry
         if probe.type == traffic.PROBE.type and (is_entry_probe or "load" in probe.parameters):
             during = tuple(phase for phase in ProbePhase if phase in (*probe.during, ProbePhase.CHAOS))
-            yield replace(
-                probe, during=during, expect={**objectives, **probe.expect} if is_entry_probe else probe.expect
-            )
+            expectations = {**objectives, **probe.expect} if is_entry_probe else probe.expect
+            yield replace(probe, during=during, expect=expectations)
         elif probe.during:
             yield probe
 
@@ -173,15 +175,20 @@ def _node_selector(rule: SourcePolicy | TargetRule) -> Any:
 
 
 def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list[CandidateFault]:
-    """Return one fault for each protocol that the proxy carried, since only a search adapts faults to the protocol."""
+    """Return one fault for each protocol (HTTP, gRPC) that the proxy carried, according to `reach`.
+
+    A search adapts each fault to the protocol of the request. An ordinary experiment does not, so it needs both
+    variants.
+    """
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
     http = http_equivalent(fault, is_global=candidate.everybody)
-    grpc = grpc_equivalent(fault) if reach.calls and candidate.type not in BYTE_STREAM_TYPES else None
+    grpc_request_count = reach.calls
+    grpc = grpc_equivalent(fault) if grpc_request_count and candidate.type not in BYTE_STREAM_TYPES else None
     if grpc is None:
         return [http]
-    return [http, grpc] if reach.calls < reach.requests else [grpc]  # `calls` counts the gRPC requests.
+    return [http, grpc] if grpc_request_count < reach.requests else [grpc]
 
 
 def _fault_document(proxy: str, fault: CandidateFault) -> Json:

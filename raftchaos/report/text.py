@@ -1,4 +1,9 @@
-"""The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables."""
+"""The text that all report formats share: formatted numbers and durations, phrases, and the rows of tables.
+
+A report describes a *task* (a submitted experiment). A *run* is one step of the task on one node, and a *probe* is a
+repeated health check of the service. A *breach* is a violation of the limits that a probe sets. A *phase* is the period
+before, during or after the faults.
+"""
 
 from __future__ import annotations
 
@@ -53,12 +58,12 @@ def format_duration(seconds: float) -> str:
     """Format a duration, such as `0.4 s`, `42 s`, `3 min 5 s` or `2 h 10 min`."""
     if seconds < 10:
         return with_nonbreaking_spaces(f"{seconds:.1f}".removesuffix(".0") + " s")
-    rounded = round(seconds)
-    if rounded < 120:
-        return with_nonbreaking_spaces(f"{rounded} s")
-    if rounded < 7200:
-        return with_nonbreaking_spaces(f"{rounded // 60} min {rounded % 60} s".removesuffix(" 0 s"))
-    return with_nonbreaking_spaces(f"{rounded // 3600} h {rounded % 3600 // 60} min".removesuffix(" 0 min"))
+    whole_seconds = round(seconds)
+    if whole_seconds < 120:
+        return with_nonbreaking_spaces(f"{whole_seconds} s")
+    if whole_seconds < 7200:
+        return with_nonbreaking_spaces(f"{whole_seconds // 60} min {whole_seconds % 60} s".removesuffix(" 0 s"))
+    return with_nonbreaking_spaces(f"{whole_seconds // 3600} h {whole_seconds % 3600 // 60} min".removesuffix(" 0 min"))
 
 
 def format_percentage(count: int, total: int) -> str:
@@ -150,11 +155,9 @@ def _format_parameter(value: Any) -> str:
         return f"{value:g}"
     if isinstance(value, Mapping):
         return f"({format_parameters(value)})"
-    return (
-        ", ".join(map(_format_parameter, value))
-        if isinstance(value, Sequence) and not isinstance(value, str)
-        else str(value)
-    )
+    if isinstance(value, Sequence) and not isinstance(value, str):
+        return ", ".join(map(_format_parameter, value))
+    return str(value)
 
 
 def format_names(names: Sequence[str]) -> str:
@@ -167,13 +170,17 @@ def runs_for_table(report: TaskReport) -> tuple[list[tuple[StepView, RunView]], 
 
     If there are too many runs, only those that did not succeed are shown.
     """
-    pairs = sorted(all_runs(report), key=lambda pair: (pair[1].node, pair[1].iteration, pair[0].index, pair[1].attempt))
-    if len(pairs) <= _MAX_TABLE_RUNS:
-        return pairs, 0
-    unsuccessful = [pair for pair in pairs if pair[1].status not in (RunStatus.SUCCEEDED, RunStatus.DONE)][
-        :_MAX_TABLE_RUNS
-    ]
-    return unsuccessful, len(pairs) - len(unsuccessful)
+
+    def sort_key(step_and_run: tuple[StepView, RunView]) -> tuple[str, int, int, int]:
+        step, run = step_and_run
+        return run.node, run.iteration, step.index, run.attempt
+
+    runs = sorted(all_runs(report), key=sort_key)
+    if len(runs) <= _MAX_TABLE_RUNS:
+        return runs, 0
+    unsuccessful_runs = [(step, run) for step, run in runs if run.status not in (RunStatus.SUCCEEDED, RunStatus.DONE)]
+    shown_runs = unsuccessful_runs[:_MAX_TABLE_RUNS]
+    return shown_runs, len(runs) - len(shown_runs)
 
 
 def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
@@ -184,7 +191,10 @@ def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
 
 
 def step_label(step: StepView, run: RunView) -> str:
-    """Return the name of a run's step, with its iteration (in a rollout, its stage) unless that is the first."""
+    """Return the name of a run's step, followed by the number of its iteration unless that is 1.
+
+    In a staged rollout, the iteration is the number of the stage.
+    """
     return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
 
 
@@ -231,7 +241,10 @@ def format_time_to_detection(report: TaskReport) -> str:
         return ""
     detections = ((probe.detected_ms, probe.name) for probe in report.probes if probe.detected_ms is not None)
     earliest = min(detections, default=None)
-    return f"{format_duration(earliest[0] / 1000)} ({earliest[1]})" if earliest else ""
+    if earliest is None:
+        return ""
+    detected_ms, probe_name = earliest
+    return f"{format_duration(detected_ms / 1000)} ({probe_name})"
 
 
 def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
@@ -240,7 +253,11 @@ def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
 
 
 def format_fault(fault: FaultView) -> str:
-    """Format a fault with its parameters. Defaults are omitted, except numbers that give its strength."""
+    """Format a fault with its parameters.
+
+    A parameter that has its default value is omitted, unless that default is a number other than 0 or 1. Such a number,
+    like a latency, says how strong the fault is.
+    """
     from raftchaos.model.faults.catalog import FAULTS  # Imported late, since few callers need it.
 
     fields = document_fields(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
@@ -271,9 +288,13 @@ def anomaly_rows(report: TaskReport) -> list[list[str]]:
         [
             time_of_day(int(1000 * anomaly.opened_at)),
             format_names(anomaly.nodes),
-            f"{anomaly.type.replace('_', ' ')} "
-            f"({anomaly.metric.replace(_ENDPOINT_LABEL_START, ' of ').rstrip(_ENDPOINT_LABEL_END)})",
+            f"{anomaly.type.replace('_', ' ')} ({_format_metric(anomaly.metric)})",
             "yes" if anomaly.expected else "no",
         ]
         for anomaly in report.anomalies or ()
     ]
+
+
+def _format_metric(metric: str) -> str:
+    """Format the name of a metric: `latency{endpoint="/cart"}` becomes `latency of /cart`."""
+    return metric.replace(_ENDPOINT_LABEL_START, " of ").rstrip(_ENDPOINT_LABEL_END)

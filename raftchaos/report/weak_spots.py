@@ -1,13 +1,16 @@
 """Describe the findings of a search for weak spots, for the terminal, all report formats, the console and MCP.
 
-A summary has the confirmed weak spots, warnings (side effects of faults, and proxies that could not be searched), and
-notes on all other sets of faults.
+A *search* (called `Exploration` in the model) gives sets of faults to selected requests, and observes which requests
+fail. Its summary has the confirmed weak spots, warnings, and notes on all other sets of faults.
 
 - A *weak spot* is a minimal set of faults that breaks the service. A set *holds* if the service survives it.
-- A *cell* contains the results of one set, and an *arm* the counts for a weak spot or for one of its subsets.
+- A *cell* contains the results of one set. The cell's `touched` count is the number of requests that got the whole set.
+- An *arm* contains the request counts for a weak spot, or for one of its subsets.
 - A *strain* is a side effect of a fault, such as retries or requests that pile up.
-- The *header* tells each proxy which faults a request should get, so services must propagate it. A proxy that the
-  header cannot reach needs *global* faults (`Candidate.everybody`), which affect all requests.
+- The *entry* is the proxy in front of the service. It adds a *header* that tells the other proxies which faults a
+  request should get, so services must propagate that header. A proxy's *reach* records whether the header arrives.
+- A proxy that the header cannot reach needs *global* faults (`Candidate.everybody`), which affect all requests.
+- A *dry run* (`Exploration.look_only`) only observes the traffic, without any fault.
 """
 
 from __future__ import annotations
@@ -117,11 +120,13 @@ def summarize_search(task: TaskView) -> SearchSummary | None:
     """Return the summary of a search that has begun, or None for any other task."""
     if task.exploration is None or task.findings is None or not task.started_ms:
         return None
-    recorded = {cell.faults for cell in task.findings.cells}
-    unrecorded = (
-        cell.faults for cell in fault_sets_to_settle(task.exploration, task.findings) if cell.faults not in recorded
+    sets_with_cell = {cell.faults for cell in task.findings.cells}
+    sets_without_cell = (
+        cell.faults
+        for cell in fault_sets_to_settle(task.exploration, task.findings)
+        if cell.faults not in sets_with_cell
     )
-    summary = replace(_summarize_findings(task.exploration, task.findings), without_cell=tuple(unrecorded))
+    summary = replace(_summarize_findings(task.exploration, task.findings), without_cell=tuple(sets_without_cell))
     if task.status not in FINAL_TASK_STATUSES:
         _, progress_text = search_progress(task.exploration, task.findings)
         return replace(summary, progress=progress_text)
@@ -169,16 +174,17 @@ def search_progress(exploration: Exploration, findings: Findings) -> tuple[float
     if not (findings.requests or exploration.is_sequential):
         return 0.0, f"waiting for requests at the proxy {exploration.entry}"
     cells = _searchable_cells(exploration, findings)
-    settled = sum(cell.state not in _UNSETTLED_STATES for cell in cells)
-    suspected = [format_fault_set(exploration, cell.faults) for cell in cells if cell.state is FaultSetState.SUSPECTED]
+    settled_count = sum(1 for cell in cells if cell.state not in _UNSETTLED_STATES)
+    suspects = [format_fault_set(exploration, cell.faults) for cell in cells if cell.state is FaultSetState.SUSPECTED]
+    active_global_fault = findings.turn
     clauses = [
-        f"{format_count(settled)} of {format_count(len(cells))} faults and pairs settled",
+        f"{format_count(settled_count)} of {format_count(len(cells))} faults and pairs settled",
         _count_noun(len(findings.weak_spots), "weak spot"),
-        f"suspected: {format_names(suspected)}" if suspected else "",
-        "" if findings.turn is None else f"now for all requests: {exploration.candidates[findings.turn]}",
+        f"suspected: {format_names(suspects)}" if suspects else "",
+        "" if active_global_fault is None else f"now for all requests: {exploration.candidates[active_global_fault]}",
         f"{_format_estimate(findings.remaining_seconds)} left" if findings.remaining_seconds else "",
     ]
-    return settled / max(len(cells), 1), "; ".join(filter(None, clauses))
+    return settled_count / max(len(cells), 1), "; ".join(filter(None, clauses))
 
 
 def summary_lines(search: SearchSummary) -> list[str]:
@@ -261,16 +267,20 @@ def _format_totals(exploration: Exploration, findings: Findings) -> str:
     spots = _count_noun(len(findings.weak_spots), "new weak spot" if exploration.known else "weak spot")
     if not findings.requests:
         return f"{spots} in {format_duration(findings.seconds)}; no request took part"
-    failed = "failed" if exploration.late_ms is None else "failed or took too long"
+    failure_verb = "failed" if exploration.late_ms is None else "failed or took too long"
     return (
         f"{spots} in {format_duration(findings.seconds)}; "
         f"{format_count(findings.participants)} of {_count_noun(findings.requests, 'request')} took part, "
-        f"and {format_count(findings.failed) if findings.failed else 'none'} {failed} with a fault{suffix}"
+        f"and {format_count(findings.failed) if findings.failed else 'none'} {failure_verb} with a fault{suffix}"
     )
 
 
 def _is_mostly_slow(spot: WeakSpot) -> bool:
-    return bool(spot.arms) and 2 * spot.arms[0].late > spot.arms[0].failed
+    """Return whether more than half of the requests that failed under the weak spot were merely too slow."""
+    if not spot.arms:
+        return False
+    full_set_arm = spot.arms[0]
+    return 2 * full_set_arm.late > full_set_arm.failed
 
 
 def _effect(spot: WeakSpot) -> str:
@@ -293,8 +303,8 @@ def _format_arm(exploration: Exploration, spot: WeakSpot, arm: ArmResult) -> str
     elif len(arm.faults) == 1:
         label = f"only {format_fault_set(exploration, arm.faults)}"
     else:
-        omitted = tuple(index for index in spot.faults if index not in arm.faults)
-        label = f"without {format_fault_set(exploration, omitted) if arm.faults else 'it'}"
+        omitted_faults = tuple(index for index in spot.faults if index not in arm.faults)
+        label = f"without {format_fault_set(exploration, omitted_faults) if arm.faults else 'it'}"
     counts = f"{label}: {format_count(arm.failed)} of {format_count(arm.requests)}"
     if not _is_mostly_slow(spot):
         return f"{counts} failed" if is_full_set else counts
@@ -316,9 +326,9 @@ def _strain_notes(exploration: Exploration, findings: Findings) -> Iterator[Sear
             fault = exploration.candidates[index]
             detail = template.format(proxy=fault.proxy, times=_format_factor(factors[index]))
             yield SearchNote(kind, str(fault), f"{headline}: {detail}", advice if index == by_severity[0] else "")
-        if remaining := by_severity[_MAX_STRAIN_NOTES:]:
-            names = format_names([str(exploration.candidates[index]) for index in remaining])
-            yield SearchNote(kind, names, f"{headline}, too, up to {_format_factor(factors[remaining[0]])} times")
+        if lesser_faults := by_severity[_MAX_STRAIN_NOTES:]:
+            names = format_names([str(exploration.candidates[index]) for index in lesser_faults])
+            yield SearchNote(kind, names, f"{headline}, too, up to {_format_factor(factors[lesser_faults[0]])} times")
 
 
 def _has_global_faults(exploration: Exploration, reach: ProxyReach) -> bool:
@@ -377,11 +387,8 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
         )
         if global_proxies := sorted({candidate.proxy for candidate in exploration.candidates if candidate.everybody}):
             text += f"; every request counts as passing through {format_names(global_proxies)}"
-        text = (
-            f"{_count_sets(held)}: the steady state held while each was applied to all requests"
-            if exploration.is_sequential
-            else text
-        )
+        if exploration.is_sequential:
+            text = f"{_count_sets(held)}: the steady state held while each was applied to all requests"
         yield SearchNote(NoteKind.HELD, "held", text)
     for cause, (explanation, advice) in _UNDECIDED_TEXTS.items():
         if undecided := [cell for cell in cells if cell.state is FaultSetState.UNDECIDED and cell.doubt is cause]:
@@ -405,14 +412,11 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
     fallbacks = {cell.faults[0] for cell in unreached_singles}
     fallback_pairs = [cell for cell in unreached if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
     if unreached_singles:
-        also = (
-            f"; also {_count_sets(fallback_pairs)} with {'them' if unreached_singles[1:] else 'it'}"
-            if fallback_pairs
-            else ""
-        )
-        yield SearchNote(
-            NoteKind.NEVER_TOGETHER, "not reached without another fault", f"{format_sets(unreached_singles)}{also}"
-        )
+        text = format_sets(unreached_singles)
+        if fallback_pairs:
+            pronoun = "them" if len(unreached_singles) > 1 else "it"
+            text += f"; also {_count_sets(fallback_pairs)} with {pronoun}"
+        yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", text)
     if pairs := [cell for cell in unreached if fallbacks.isdisjoint(cell.faults)]:
         yield SearchNote(
             NoteKind.NEVER_TOGETHER, "never used by one request", f"{_count_sets(pairs)}: {format_sets(pairs)}"
@@ -432,8 +436,8 @@ def _format_cell_counts(cell: FaultSetResult) -> str:
 
 def _count_sets(cells: Sequence[FaultSetResult]) -> str:
     """Return a phrase such as `4 single faults and 5 pairs`."""
-    pairs = sum(len(cell.faults) > 1 for cell in cells)
-    counts = ((len(cells) - pairs, "single fault"), (pairs, "pair"))
+    pair_count = sum(1 for cell in cells if len(cell.faults) > 1)
+    counts = ((len(cells) - pair_count, "single fault"), (pair_count, "pair"))
     return " and ".join(_count_noun(count, noun) for count, noun in counts if count) or "no fault"
 
 

@@ -1,7 +1,8 @@
-"""The keeper: the process that runs the peer shared by all processes of a test run.
+"""The keeper: the process that runs the peer (raftchaos server) shared by all processes of a test run.
 
-Its arguments are the file descriptor of a listening Unix socket and the directory for the peer's files. Test processes
-connect to that socket; see `raftchaos.testing.shared_peer`.
+The keeper's arguments are the file descriptor of a listening Unix socket and the directory for the peer's files. Test
+processes connect to that socket; see `raftchaos.testing.shared_peer`. Each fault that a test injects is a *task* on the
+peer.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 
 class Keeper:
-    """The owner of the shared peer, which keeps it running until the last test process disconnects."""
+    """The owner of the shared peer. It keeps the peer running until the last test process disconnects."""
 
     def __init__(self, folder: Path) -> None:
         self._peer = PeerProcess(NODE_NAME, Path(tempfile.mkdtemp(prefix="peer-", dir=folder)))

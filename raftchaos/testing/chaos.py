@@ -35,8 +35,8 @@ class Chaos(FaultInjector):
         Args:
             upstream: The server to relay to, as HOST:PORT or https://HOST.
             listen: The address to listen on. Port 0 selects a free port.
-            files: Options for `Client.add_proxy`. `certificate` and `key` terminate TLS, and `cluster` keeps all
-                servers of a cluster behind the proxy.
+            files: Further options for `Client.add_proxy`. `certificate` and `key` terminate TLS. `cluster` gives a port
+                range for the servers that a clustered upstream, such as Kafka, announces.
 
         Raises:
             HostEnvironmentError: The proxy cannot listen on the address.
@@ -62,16 +62,16 @@ class Chaos(FaultInjector):
         known: Iterable[Iterable[str]] = (),
         recover_within_seconds: float = 10.0,
     ) -> WeakSpots:
-        """Return the minimal sets of faults under which `call` fails, by raising or by returning False.
+        """Return the weak spots: the minimal sets of faults under which `call` raises or returns False.
 
         No fault remains active afterward, even after an error. Errors from injecting a fault are propagated.
 
         Args:
             at_once: The largest number of faults in a set.
             proxies: The proxies that get faults. The default is all open proxies.
-            faults: The faults to try at each proxy, by name, such as `{"slow": lambda proxy:
-                proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a reset for other protocols
-                than HTTP) and `slow` (3 s).
+            faults: The faults to try at each proxy, by name, such as
+                `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a
+                connection reset for protocols other than HTTP) and `slow` (3 s of latency).
             known: Accepted weak spots, which are skipped. Each is a list of PROXY.FAULT names.
             recover_within_seconds: The time limit for recovery after each set of faults. `call` has recovered once it
                 passes again and uses the same proxies as before.

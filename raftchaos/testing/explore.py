@@ -1,8 +1,11 @@
 """An exhaustive search for the weak spots of a function: the minimal sets of faults under which it fails.
 
-The function is called under one set of faults after another, smallest sets first. It is assumed to be deterministic, so
-the search needs no statistics and treats inconsistent outcomes as an error. A set is skipped if the function does not
-reach one of its proxies under the set's other faults, because the fault at that proxy could not change the outcome.
+Each fault is injected at a proxy in front of one of the function's dependencies. The function is called under one set
+of faults after another, smallest sets first. A set has *held* if the function passed under it. The function is assumed
+to be deterministic, so the search needs no statistics and treats inconsistent outcomes as an error.
+
+Some sets are skipped. Suppose that the function passes under a set and never reaches a certain proxy. Then adding a
+fault at that proxy cannot change the outcome.
 """
 
 from __future__ import annotations
@@ -102,21 +105,27 @@ class Explorer:
             ExplorationFailed: The function cannot be explored.
             ValueError: `known` names a fault that does not exist.
         """
-        accepted = {self._parse_fault_set(names) for names in known}
+        accepted_sets = {self._parse_fault_set(names) for names in known}
         # The sets under which the function passes, each with the proxies that it then reaches.
-        passing: dict[FaultNames, frozenset[Proxy]] = {(): self._measure_baseline()}
+        passing_sets: dict[FaultNames, frozenset[Proxy]] = {(): self._measure_baseline()}
         for size in range(1, at_once + 1):
             for faults in combinations(self._faults, size):
-                # For each proxy of the set, the subset that leaves this proxy alone.
-                subsets = {self._faults[name][0]: _without(faults, name) for name in faults}
+                # For each proxy of the set, the subset that has no fault at this proxy.
+                subsets: dict[Proxy, FaultNames] = {}
+                for name in faults:
+                    proxy, _ = self._faults[name]
+                    subsets[proxy] = _without(faults, name)
                 repeats_proxy = len(subsets) < size
-                if repeats_proxy or faults in accepted or not all(subset in passing for subset in subsets.values()):
+                all_subsets_pass = all(subset in passing_sets for subset in subsets.values())
+                if repeats_proxy or faults in accepted_sets or not all_subsets_pass:
                     continue
-                equivalent = next((subset for proxy, subset in subsets.items() if proxy not in passing[subset]), None)
-                if equivalent is not None:
-                    passing[faults] = passing[equivalent]
+                equivalent_subset = next(
+                    (subset for proxy, subset in subsets.items() if proxy not in passing_sets[subset]), None
+                )
+                if equivalent_subset is not None:
+                    passing_sets[faults] = passing_sets[equivalent_subset]
                 elif (proxies := self._test_fault_set(faults)) is not None:
-                    passing[faults] = proxies
+                    passing_sets[faults] = proxies
         return self._weak_spots
 
     def _parse_fault_set(self, names: Iterable[str]) -> FaultNames:
@@ -133,24 +142,24 @@ class Explorer:
         """
         reached_per_call: list[frozenset[Proxy]] = []
         for number in range(1, _REPETITIONS + 1):
-            call = self._call_under(())
-            if call.error is not None:
+            outcome = self._call_under(())
+            if outcome.error is not None:
                 problem = (
                     "fails without any fault" if number == 1 else f"is flaky: call {number} failed without any fault"
                 )
                 raise self._exploration_error(
-                    f"the function {problem}: {_format_error(call.error)}; fix that first"
-                ) from call.error
-            reached_per_call.append(call.reached)
+                    f"the function {problem}: {_format_error(outcome.error)}; fix that first"
+                ) from outcome.error
+            reached_per_call.append(outcome.reached)
         self._baseline_proxies = frozenset.intersection(*reached_per_call)
-        reached = frozenset.union(*reached_per_call)
-        if reached.isdisjoint(proxy for proxy, _ in self._faults.values()):
+        reached_proxies = frozenset.union(*reached_per_call)
+        if reached_proxies.isdisjoint(proxy for proxy, _ in self._faults.values()):
             proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
             raise self._exploration_error(
                 f"the function reached no proxy that has a fault to try (proxies: {proxies or 'none is open'}); "
                 "let your program connect to the address of a proxy"
             )
-        return reached
+        return reached_proxies
 
     def _test_fault_set(self, faults: FaultNames) -> frozenset[Proxy] | None:
         """Return the proxies that the function reaches under `faults`, or record a weak spot and return None."""
@@ -158,10 +167,10 @@ class Explorer:
         # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
         # status. If `down` had no effect at a proxy that the call used, retry with a connection reset.
         untouched_faults = (self._faults[name] for name in outcome.untouched)
-        missed = {
+        unaffected_proxies = {
             proxy for proxy, factory in untouched_faults if factory == self._down_fault and proxy in outcome.reached
         }
-        if non_http_proxies := missed - self._reset_proxies:
+        if non_http_proxies := unaffected_proxies - self._reset_proxies:
             self._reset_proxies |= non_http_proxies
             return self._test_fault_set(faults)
         if outcome.error is None:
@@ -197,22 +206,24 @@ class Explorer:
 
     def _call_under(self, faults: FaultNames) -> _CallOutcome:
         """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
-        active: dict[str, Fault] = {}
+        active_faults: dict[str, Fault] = {}
         with ExitStack() as stack:
             for name in faults:
                 proxy, factory = self._faults[name]
                 fault_context = factory(proxy)
                 assert fault_context is not None, "the factory returned a fault for this proxy before"
-                active[name] = stack.enter_context(fault_context)
-                active[name].may_be_untouched = True
+                active_faults[name] = stack.enter_context(fault_context)
+                active_faults[name].may_be_untouched = True
             usage_before = self._read_counters(_usage_counter)
             error = self._call_and_catch()
-            reached = frozenset(
+            reached_proxies = frozenset(
                 proxy for proxy, count in self._read_counters(_usage_counter).items() if count != usage_before[proxy]
             )
         if faults:
             self._wait_for_recovery(faults)
-        return _CallOutcome(error, reached, tuple(name for name, fault in active.items() if not fault.touched))
+        return _CallOutcome(
+            error, reached_proxies, tuple(name for name, fault in active_faults.items() if not fault.touched)
+        )
 
     def _wait_for_recovery(self, faults: FaultNames) -> None:
         """Call the function until it passes again and has used all its baseline proxies.
@@ -220,23 +231,27 @@ class Explorer:
         This keeps a dead pooled connection or an open circuit breaker from being blamed on the next set of faults.
         """
         deadline = time.monotonic() + self._recovery_timeout
-        missing = self._baseline_proxies
-        calls = 0
+        unreached_proxies = self._baseline_proxies
+        call_count = 0
         while True:
-            call = self._call_under(())
-            missing = missing - call.reached
-            calls += 1
-            if call.error is None and not missing:
+            outcome = self._call_under(())
+            unreached_proxies = unreached_proxies - outcome.reached
+            call_count += 1
+            if outcome.error is None and not unreached_proxies:
                 return
-            if time.monotonic() >= deadline and calls >= _REPETITIONS:
-                unused = ", ".join(label for proxy, label in self._proxy_labels.items() if proxy in missing)
-                symptom = f"fails ({_format_error(call.error)})" if call.error else f"does not use {unused}"
+            if time.monotonic() >= deadline and call_count >= _REPETITIONS:
+                unreached_labels = ", ".join(
+                    label for proxy, label in self._proxy_labels.items() if proxy in unreached_proxies
+                )
+                symptom = (
+                    f"fails ({_format_error(outcome.error)})" if outcome.error else f"does not use {unreached_labels}"
+                )
                 raise self._exploration_error(
                     f"the function has not recovered {self._recovery_timeout:g} s after {_format_fault_set(faults)} "
                     "was reverted: "
                     f"it still {symptom}; "
                     "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
-                ) from call.error
+                ) from outcome.error
             time.sleep(_RECOVERY_POLL_SECONDS)
 
     def _call_and_catch(self) -> BaseException | None:
@@ -284,9 +299,8 @@ def _format_fault_set(faults: FaultNames) -> str:
 
 
 def _format_error(error: BaseException) -> str:
-    return f"{type(error).__name__}: {next(iter(str(error).splitlines()), '')}"[:_MAX_ERROR_CHARACTERS].removesuffix(
-        ": "
-    )
+    first_line = next(iter(str(error).splitlines()), "")
+    return f"{type(error).__name__}: {first_line}"[:_MAX_ERROR_CHARACTERS].removesuffix(": ")
 
 
 def _usage_counter(stats: ProxyStatistics) -> int:

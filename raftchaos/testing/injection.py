@@ -1,7 +1,8 @@
 """Blocking fault injection for tests, and the handles through which a test controls proxies and faults.
 
-Each fault is a one-step experiment on the shared peer. It is submitted when its `with` block begins, and canceled when
-the block ends.
+All test processes share one *peer* (a raftchaos server). Each fault is a *task* on that peer: an experiment with a
+single step, whose execution is called a *run*. The task is submitted when the fault's `with` block begins, and canceled
+when the block ends.
 """
 
 from __future__ import annotations
@@ -139,8 +140,10 @@ class Proxy:
                 raise TypeError(
                     f"{type_} has no parameter {name!r}" + (f"; did you mean {suggestion}?" if suggestion else "")
                 )
-            parsed = declaration.parameters(**parameters)
-            document_names = dict(zip(parsed.__struct_fields__, parsed.__struct_encode_fields__, strict=True))
+            parsed_parameters = declaration.parameters(**parameters)
+            document_names = dict(
+                zip(parsed_parameters.__struct_fields__, parsed_parameters.__struct_encode_fields__, strict=True)
+            )
             document_parameters = {
                 document_names[name]: msgspec.to_builtins(value) for name, value in parameters.items()
             }

@@ -1,4 +1,4 @@
-"""Sharing of one peer among all processes of a test run, with connections as a reference count.
+"""Sharing of one peer (a raftchaos server) among the processes of a test run, by counting connections.
 
 The first process that needs the peer starts a *keeper* process (`raftchaos.testing.__main__`), which starts the peer.
 Each test process stays connected to the keeper for as long as it needs the peer, and the connection also closes if the
@@ -43,9 +43,10 @@ class Member:
 
 @contextlib.contextmanager
 def join_shared_peer(folder: Path) -> Iterator[Member]:
-    """Use the peer whose keeper lives in `folder` for the duration of the block, starting both if necessary.
+    """Use the shared peer for the duration of the block, starting it and its keeper if necessary.
 
-    In the last process to leave, the block ends only after the peer has stopped.
+    `folder` holds the keeper's socket and files. In the last process to leave, the block ends only after the peer has
+    stopped.
 
     Raises:
         HostEnvironmentError: The peer does not start.
