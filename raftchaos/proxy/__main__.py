@@ -1,4 +1,9 @@
-"""The entry point of the proxy process, `python -m raftchaos.proxy`. The peer starts it; users do not."""
+"""The entry point of the *data plane*, the process that runs all proxies of a node.
+
+The node's main process starts it as `python -m raftchaos.proxy` and sends it requests through a control socket. Users
+do not start it themselves. The data plane can also keep the *reaper* running, a watchdog process that reverts all
+faults if the main process dies.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ def main() -> int:
         "--orphan-seconds",
         type=float,
         default=limits.PROXY_ORPHAN_TIMEOUT,
-        help="seconds without a connected main process after which to exit",
+        help="exit after this many seconds without a connection from the main process",
     )
     parser.add_argument(
         "--reaper-command",

@@ -6,7 +6,7 @@ service to the client. Each direction has a *source* socket that is read and a *
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 UPSTREAM: Final = 0
@@ -43,7 +43,7 @@ class Resume(NamedTuple):
 
 
 class Wake(NamedTuple):
-    """Call `Engine.on_wake` at this time (CLOCK_BOOTTIME seconds). Of several pending times, the earliest counts."""
+    """Call `Engine.on_wake` at the time `at` (CLOCK_BOOTTIME seconds). If several are pending, use the earliest."""
 
     at: float
 
@@ -62,11 +62,11 @@ Command = Connect | Send | Shutdown | Pause | Resume | Wake | Close | Reset
 class CloseMode(Enum):
     """The way in which a fault ends a connection."""
 
-    CLOSE = "after what waits, it is closed"
+    CLOSE = auto()
     """Send the queued data, and then close the connection."""
-    FLUSH_AND_RESET = "after what waits, it is reset"
+    FLUSH_AND_RESET = auto()
     """Send the queued data, and then reset the connection."""
-    DISCARD_AND_CLOSE = "it is closed at once; what waits is lost"
+    DISCARD_AND_CLOSE = auto()
     """Discard the queued data, and close the connection immediately."""
-    RESET = "it is reset at both ends at once; what waits is lost"
+    RESET = auto()
     """Discard the queued data, and reset both sockets immediately."""

@@ -29,31 +29,35 @@ class DelayQueue:
     def __init__(self, budget: BufferBudget) -> None:
         self._budget = budget
         self.chunks: deque[tuple[float, bytes, Exchange | None]] = deque()
-        """The queued chunks, oldest first, each as its due time, its bytes and its HTTP exchange."""
+        """The queued chunks, oldest first. Each is a tuple of its due time, its bytes and its HTTP exchange.
+
+        An *exchange* is a request with its response. It is None for data of other protocols.
+        """
         self._last_due_at = 0.0
         self.queued_bytes = 0
 
-    def push(self, at: float, data: bytes, exchange: Exchange | None = None) -> None:
-        """Queue `data` until `at`, or until all earlier data is due if that is later."""
-        self._last_due_at = max(self._last_due_at, at)
+    def push(self, due_at: float, data: bytes, exchange: Exchange | None = None) -> None:
+        """Queue `data` until `due_at`, or until all earlier data is due if that is later."""
+        self._last_due_at = max(self._last_due_at, due_at)
         self.chunks.append((self._last_due_at, data, exchange))
         self._account(len(data))
 
     def pop_due(self, now: float) -> list[tuple[float, bytes, Exchange | None]]:
         """Remove and return the chunks that are due."""
         due_chunks = []
-        size = 0
-        while self.chunks and self.chunks[0][0] <= now:
+        due_bytes = 0
+        while self.chunks and self.chunks[0][0] <= now:  # The first element of a chunk is its due time.
             chunk = self.chunks.popleft()
-            size += len(chunk[1])
+            _, data, _ = chunk
+            due_bytes += len(data)
             due_chunks.append(chunk)
-        self._account(-size)
+        self._account(-due_bytes)
         return due_chunks
 
     def replace_chunk(self, index: int, data: bytes) -> None:
         """Replace the bytes of the chunk at `index`, keeping its due time."""
-        at, old_data, exchange = self.chunks[index]
-        self.chunks[index] = at, data, exchange
+        due_at, old_data, exchange = self.chunks[index]
+        self.chunks[index] = due_at, data, exchange
         self._account(len(data) - len(old_data))
 
     def flush(self) -> list[tuple[float, bytes, Exchange | None]]:
@@ -66,15 +70,16 @@ class DelayQueue:
         return self.chunks[0][0] if self.chunks else NEVER
 
     def is_full(self, limit: int) -> bool:
-        """Return whether reading should pause.
+        """Return whether the proxy should stop reading from the sender.
 
-        Reading pauses if this queue holds more than `limit` bytes, or if it holds more than `limits.PROXY_BUFFER_BYTES`
-        while the budget of the process is exhausted.
+        The queue is full if it holds more than `limit` bytes. While the memory budget of the process is exhausted, the
+        smaller limit `limits.PROXY_BUFFER_BYTES` applies as well.
         """
         if self.queued_bytes <= min(limit, limits.PROXY_BUFFER_BYTES):
             return False
         return self.queued_bytes > limit or self._budget.queued_bytes > limits.MAX_TOTAL_DELAYED_BYTES
 
     def _account(self, byte_count: int) -> None:
+        """Add `byte_count`, which may be negative, to the size of this queue and to the shared budget."""
         self.queued_bytes += byte_count
         self._budget.queued_bytes += byte_count

@@ -12,6 +12,10 @@ UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opp
 protocol is not parsed. An *exchange* is a request with its response.
 
 All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
+
+A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
+sent. The *fast path* is code in the caller that relays simple traffic without the engine, and reports to the engine
+afterward. A *real client* is any client other than the kubelet, whose health probes can be exempt from faults.
 """
 
 from __future__ import annotations
@@ -51,16 +55,16 @@ class Engine:
         self._pipeline = Pipeline(budget)
         self._http_filter = Http1Filter(stats, self._pipeline, self._update_passive)
         self._chain = ToxicChain(self._http_filter)
-        self._client_gave_up = False  # The client half-closed, other than right after sending a request.
+        self._client_gave_up = False  # The client half-closed, and not directly after a request.
         self._linger_until = NEVER  # When closing, wait until this time for the client to close first.
-        self._wake_at = NEVER  # This is the time of the last Wake command.
+        self._wake_at = NEVER  # The time that the last Wake command requested.
         self.is_ended = False
         self.supports_half_close = True
         """Whether each direction can end on its own. With TLS, both end together."""
         self.is_passive = True
         """Whether bytes are forwarded unchanged, so that the caller may use `track` instead of `on_data`."""
         self.track: Callable[[int, bytes, float], bool] = self._http_filter.track
-        """Tracks the messages in data that the caller forwards itself. Use it only while `is_passive` is true."""
+        """A function that parses data which the caller forwards itself. Use it only while `is_passive` is true."""
 
     # ---- Events
 
@@ -168,7 +172,10 @@ class Engine:
             self._http_filter.client_closed_at = self._http_filter.client_closed_at or now
 
     def _end_opaque_exchange(self, *, orderly: bool = False) -> None:
-        """Tell the opaque timer that the service will send nothing more, unless data is still queued."""
+        """Tell the opaque timer that the service will send nothing more, unless data is still queued.
+
+        `orderly` is true if the client closed first, so that the service's close is not a failure.
+        """
         timer = self._pipeline.opaque_timer
         if timer is not None and not self._pipeline.has_queued_data(DOWNSTREAM):
             timer.abandon_request(orderly=orderly)
@@ -192,7 +199,7 @@ class Engine:
         return out
 
     def add_protocol_note(self, protocol: str, counter: str) -> None:
-        """Make current and future faults of `protocol` count this connection in the effect counter `counter`."""
+        """Add this connection to the counter named `counter` of every current and future fault for `protocol`."""
         self._http_filter.add_protocol_note(protocol, counter)
 
     def poll_unanswered(self, now: float) -> float:
@@ -239,7 +246,8 @@ class Engine:
         all, and the timer for the exchanges of an opaque protocol.
         """
         is_idle = self.is_passive and not self.is_ended and self._http_filter.is_idle()
-        return is_idle, self.is_passive and self._http_filter.is_opaque(), self._pipeline.opaque_timer
+        needs_no_parsing = self.is_passive and self._http_filter.is_opaque()
+        return is_idle, needs_no_parsing, self._pipeline.opaque_timer
 
     # ---- Support for the fast path with faults that only delay data
 
@@ -261,11 +269,10 @@ class Engine:
             or http_filter.unparsed_counter
         ):
             return None
-        is_eligible = (
-            http_filter.is_opaque()
-            if http_filter.non_http_counter
-            else http_filter.is_idle() and self._pipeline.opaque_timer is None
-        )
+        if http_filter.non_http_counter:  # This is set once the connection no longer carries HTTP/1.1.
+            is_eligible = http_filter.is_opaque()
+        else:
+            is_eligible = http_filter.is_idle() and self._pipeline.opaque_timer is None
         return self._pipeline.fast_path_shapers() if is_eligible else None
 
     @property
@@ -288,7 +295,7 @@ class Engine:
         finally:
             self._pipeline.preshaped_chunks = None
 
-    # ---- Support for splicing
+    # ---- Support for splice(2), with which the kernel forwards data by itself
 
     def spliceable_bytes(self, direction: int) -> int:
         """Return how many bytes of `direction` may be forwarded without inspection. The result may be negative."""
@@ -355,7 +362,7 @@ class Engine:
         self._schedule_wake(next_due_at, out)
 
     def _flush_pipeline(self, now: float, pause_upstream: bool, pause_downstream: bool, out: list[Command]) -> None:
-        """Forward the data and EOFs that are due. This repeats because one EOF may cause another."""
+        """Forward the data and EOFs that are due. Repeat until none is pending, because one EOF may cause another."""
         pipeline = self._pipeline
         http_filter = self._http_filter
         pause_upstream = pause_upstream or (self.may_respond and pipeline.is_full(DOWNSTREAM))
@@ -380,7 +387,7 @@ class Engine:
         self._close(self._pipeline.close_mode, out)
 
     def _apply_close_request(self, toxic: Toxic, now: float, out: list[Command]) -> None:
-        """Apply the toxic's `cut_mode` and `close_mode`, if they are set."""
+        """End the streams or close the connection, if the toxic requests it through `cut_mode` or `close_mode`."""
         if toxic.cut_mode is not None:
             cut_mode = toxic.cut_mode
             toxic.cut_mode = None
@@ -423,7 +430,10 @@ class Engine:
         return self.is_ended
 
     def _has_ended(self) -> bool:
-        """Return `is_ended`. Unlike the attribute, a call is not narrowed by mypy after an earlier check."""
+        """Return `is_ended`.
+
+        After one check of the attribute, mypy assumes that its value cannot change. Calling this method avoids that.
+        """
         return self.is_ended
 
     def _update_passive(self) -> None:

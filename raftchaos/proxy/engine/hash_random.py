@@ -14,7 +14,7 @@ import math
 import struct
 
 _BATCH = struct.Struct("256I")  # `RandomSequence` takes this many 32-bit words from each hash.
-_MAX_GAP_BYTES = 1e18  # This distance is longer than any real stream.
+_MAX_GAP_BYTES = 1e18  # The cap on the gap between corrupted bytes. No real stream is this long.
 
 
 def draw(seed: int, *decision_id: int | str) -> float:
@@ -77,7 +77,8 @@ class ByteCorruptor:
         count = 0
         while offset < size:
             uniform = self._numbers.next()
-            corrupted[int(offset)] ^= 1 << int(uniform * 8) if self._flips_bits else 1 + int(uniform * 255)
+            xor_mask = 1 << int(uniform * 8) if self._flips_bits else 1 + int(uniform * 255)
+            corrupted[int(offset)] ^= xor_mask
             count += 1
             offset += 1 + self._draw_gap()
         self._gap = offset - size

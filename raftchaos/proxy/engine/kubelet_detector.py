@@ -15,7 +15,7 @@ from raftchaos.proxy.protocols.http1.parser import HEAD_END, HttpParseError, par
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 
 SILENCE_TIMEOUT_SECONDS: Final = 1.0
-"""The time after which a silent connection counts as a client's. The kubelet sends its request at once."""
+"""A connection that stays silent for this long is not a probe, because the kubelet sends its request at once."""
 
 
 class KubeletDetector:
@@ -33,11 +33,12 @@ class KubeletDetector:
             self._http2_stream = http2_codec.DirectionState(http2_codec.PREFACE)
         if self._http2_stream is not None:
             return self._is_grpc_probe(self._http2_stream, data)
-        try:
-            head = parse_request(data[: head_end.end()]) if (head_end := HEAD_END.search(data)) else None
-        except HttpParseError:
+        head_end = HEAD_END.search(data)
+        if head_end is None:
             return False
-        if head is None:
+        try:
+            head = parse_request(data[: head_end.end()])
+        except HttpParseError:
             return False
         user_agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
         return self._matches_probe(head.target, *user_agents)
@@ -55,6 +56,7 @@ class KubeletDetector:
         return None
 
     def _matches_probe(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
+        """Return whether a request has the path and user agent of a probe. Further user agents are ignored."""
         return any(
             path == unquote_to_bytes(target) and user_agent.startswith(agent_prefix)
             for path, agent_prefix in self._probes

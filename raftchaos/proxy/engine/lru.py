@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final, Generic, TypeVar
 
-_DEFAULT_CAPACITY: Final = 10_000  # Clients choose the keys, so the table must not grow with their number.
+_DEFAULT_CAPACITY: Final = 10_000  # Clients choose the keys, so an unbounded table could exhaust memory.
 
 V = TypeVar("V")
 

@@ -49,7 +49,7 @@ class Matcher:
         self._statuses = {status for status in statuses if isinstance(status, int)}
         self._status_classes = {int(status[0]) for status in statuses if isinstance(status, str)}
         self._predicates: list[RequestPredicate] = []
-        if not isinstance(spec, StatementMatch):  # There, `query` is a database query, not an HTTP query string.
+        if not isinstance(spec, StatementMatch):  # In a StatementMatch, `query` is SQL, not a query string.
             for field_name, make_predicate in _PREDICATE_FACTORIES.items():
                 field_value = getattr(spec, field_name, None)
                 if field_value is not None:
@@ -97,7 +97,7 @@ def _header_predicate(patterns_by_name: Mapping[str, Sequence[str]]) -> RequestP
 def _query_predicate(patterns_by_name: Mapping[str, Sequence[str]]) -> RequestPredicate:
     globs_by_name = {name: compile_globs(texts) for name, texts in patterns_by_name.items()}
 
-    def test(head: RequestHead) -> bool:
+    def matches_query(head: RequestHead) -> bool:
         query = decode_header(head.target.partition(b"?")[2])
         try:
             parameters = parse_qsl(query, keep_blank_values=True, max_num_fields=1_000)
@@ -108,7 +108,7 @@ def _query_predicate(patterns_by_name: Mapping[str, Sequence[str]]) -> RequestPr
             for name, value_globs in globs_by_name.items()
         )
 
-    return test
+    return matches_query
 
 
 def _body_size_predicate(size_range: BodyRange) -> RequestPredicate:
@@ -128,7 +128,7 @@ _PREDICATE_FACTORIES: Final[dict[str, Callable[[Any], RequestPredicate]]] = {
 
 
 def compile_globs(patterns: Sequence[str] | None) -> list[Glob]:
-    """Compile the patterns of a field. An absent field has none."""
+    """Compile the glob patterns of a matcher's field. Return an empty list if the field is absent."""
     return [Glob(pattern) for pattern in patterns or []]
 
 
@@ -175,7 +175,7 @@ def trace_id(head: RequestHead) -> str | None:
 
 
 class ClientKey:
-    """The way to identify clients: by `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
+    """The key that identifies a client: `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
 
     def __init__(self, by: str) -> None:
         self.kind, _, self._name = by.partition(":")
@@ -202,8 +202,8 @@ class ClientSampler:
     def __init__(self, spec: proxy_base.Sample, seed: int) -> None:
         self._fraction = spec.percent / 100
         self.key = ClientKey(spec.by)
-        # Each fault has its own seed, but a sampled trace should encounter all faults. Trace IDs are random, so a fixed
-        # seed does not select the same users every time.
+        # Each fault has its own seed, but all faults should select the same traces, so traces use a fixed seed. Trace
+        # IDs are random, so that seed does not select the same users every time.
         self._seed = 0 if self.key.kind == "trace" else seed
 
     def contains(self, client: str, connection_number: int, head: RequestHead | None = None) -> bool:

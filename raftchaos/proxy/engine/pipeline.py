@@ -6,6 +6,10 @@ the next stage, and the other stages keep theirs.
 
 The end of a stream (EOF) travels through the same stages after the data, as an empty chunk. Methods append the
 resulting commands to the list `out`.
+
+A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
+server, and DOWNSTREAM the opposite. An *exchange* is an HTTP request with its response. The *fast path* is code that
+relays simple traffic without this pipeline.
 """
 
 from __future__ import annotations
@@ -67,13 +71,13 @@ class Pipeline:
         self.eof_sent = [False, False]
         """Whether the end of a direction has left the pipeline."""
         self.close_mode: CloseMode | None = None
-        """The way to close the connection, set once the EOF from `cut` has left the pipeline."""
+        """The way to close the connection. It is set when the EOF that `cut` inserted has left the pipeline."""
         self.preshaped_chunks: TimedChunks | None = None
         """The chunks to use for the next `emit`, if the fast path has already called the toxic for that data."""
         self.opaque_timer: OpaqueExchangeTimer | None = None
-        """The timer for the exchanges of a protocol that is not parsed, while they are being counted."""
+        """The timer that estimates response times if the protocol is not parsed, or None if it is not in use."""
         self.command_timer: CommandTimer | None = None
-        """The timer of commands and queries, if a protocol filter parses them."""
+        """The timer for database commands and queries, or None if the connection carries none that are parsed."""
 
     def is_idle(self) -> bool:
         """Return whether no data is queued and no direction has ended or is paused."""
@@ -105,7 +109,8 @@ class Pipeline:
         """Return the exchange of the oldest queued data in this direction, or None if nothing is queued."""
         for stage in reversed(self._stages[direction]):
             if stage.queue.chunks:
-                return stage.queue.chunks[0][2]
+                _, _, exchange = stage.queue.chunks[0]
+                return exchange
         return None
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
@@ -113,7 +118,7 @@ class Pipeline:
         for direction in DIRECTIONS:
             old_stages = self._stages[direction]
             old_toxics = [stage.toxic for stage in old_stages]
-            # The remaining stages keep their order, or later data would overtake the data that they hold.
+            # The remaining stages keep their order. Otherwise, new data could overtake data that is queued.
             kept_stages = iter([stage for stage in old_stages if stage.toxic in toxics])
             shaping_toxics = [toxic for toxic in toxics if toxic.shapes(direction)]
             stages = [
@@ -154,10 +159,10 @@ class Pipeline:
             queue.push(at, chunk, exchange)
 
     def fast_path_shapers(self) -> tuple[ShapeFunction | None, ShapeFunction | None] | None:
-        """Return the shape function of each direction (None if it has no stage), for use by the fast path.
+        """Return the shape function of each direction for the fast path, or None if the fast path cannot be used.
 
-        Return None instead unless the pipeline is idle, each direction has at most one stage, and no stage can close
-        the connection.
+        The fast path requires that the pipeline is idle, that each direction has at most one stage, and that no stage
+        can close the connection. A direction without a stage has None as its function.
         """
         upstream_stages, downstream_stages = self._stages
         if len(upstream_stages) > 1 or len(downstream_stages) > 1 or not self.is_idle():
@@ -172,7 +177,7 @@ class Pipeline:
         if direction == DOWNSTREAM and self.opaque_timer is not None:
             self.record_response_data(data, now)
             if self.command_timer is not None:
-                self.command_timer.on_sent(now, everything=not self.has_queued_data(DOWNSTREAM))
+                self.command_timer.on_sent(now, all_responses=not self.has_queued_data(DOWNSTREAM))
         out.append(Send(direction, data))
 
     def record_response_data(self, data: bytes, now: float) -> None:
@@ -202,6 +207,7 @@ class Pipeline:
             index += 1
             queue = stage.queue
             chunks = stage.toxic.shape(direction, exchange, at, data)
+            # Each chunk is a tuple that starts with its due time.
             if len(chunks) == 1 and chunks[0][0] <= now and not queue.chunks:
                 at, data = chunks[0]
                 continue

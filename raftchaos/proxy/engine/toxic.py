@@ -6,6 +6,10 @@ holds the state of the fault on that connection, and the engine calls its hooks 
 Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Connections are
 numbered from the moment of injection, and so are the requests on each connection. Random decisions are hashes of these
 numbers and the run's seed. The same seed therefore selects the same connections and requests.
+
+The *engine* is the state machine of one connection. An *exchange* is an HTTP request with its response. A toxic
+*shapes* a direction by deciding when its bytes are sent; each shaping toxic is one *stage* of the connection's
+pipeline. A fault's `sample` selects a share of the clients, and the other clients form the *control group*.
 """
 
 from __future__ import annotations
@@ -59,7 +63,7 @@ class ClientInfo(NamedTuple):
     host: str = ""
     """The server name that the client sent in its TLS handshake (SNI)."""
     sampled: dict[TrafficFault, bool] | None = None
-    """An output: each fault that samples connections records here whether this one is in its sample."""
+    """A dictionary that faults fill in: for each fault with a `sample`, whether this connection is in the sample."""
 
 
 class FaultResponse(NamedTuple):
@@ -83,7 +87,7 @@ class EffectCounters:
         self.connections_seen = 0
         """The number of connections seen. It is reported only if all counters are 0, to show that there was traffic."""
         self.delays = LogHistogram()
-        """The injected delays in milliseconds. The fault table replaces this with a histogram that all faults share."""
+        """The injected delays in milliseconds. On injection, this is replaced by a histogram that all faults share."""
 
     def add_delay(self, seconds: float, counter: str = "") -> None:
         """Record a delay. If `counter` is given, also increment that counter and `touched`."""
@@ -106,11 +110,9 @@ class EffectCounters:
     def report(self) -> dict[str, int]:
         """Return all counters, rounded to integers."""
         counts = {name: round(amount) for name, amount in self._counts.items()}
-        return (
-            {**counts, "connections": self.connections_seen}
-            if self.connections_seen and not any(counts.values())
-            else counts
-        )
+        if self.connections_seen and not any(counts.values()):
+            return {**counts, "connections": self.connections_seen}
+        return counts
 
 
 class Toxic:
@@ -127,7 +129,7 @@ class Toxic:
     acts_on_calls: ClassVar[bool] = False
     """Whether the toxic acts on HTTP/2 calls, through `on_call`."""
     protocol: str = ""
-    """The protocol, such as "redis", on whose requests the toxic acts through `refuse`."""
+    """The name of a protocol, such as "redis". If set, `refuse` is called for each request in that protocol."""
     may_close: ClassVar[bool] = False
     """Whether the toxic may set `wake_at`, `close_mode` or `cut_mode`."""
     acts_on_requests: ClassVar[bool] = False
@@ -187,12 +189,12 @@ class Toxic:
     def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
         """Return the action to apply to an HTTP/2 call, or None. Called once for each call.
 
-        If `fresh` is true, the service has not seen the call yet, so the toxic may answer it or replace `call.head`.
+        If `fresh` is true, the call has not been forwarded yet, so the toxic may answer it or replace `call.head`.
         """
         return None
 
     def refuse(self, request: Any) -> bytes | None:
-        """Return the reply to send in place of the service for a request in `protocol`, or None to forward it."""
+        """Return an error reply to send in place of the service, or None to forward the request."""
         return None
 
     def override_state_query(self, request: Any) -> Any:
@@ -214,8 +216,9 @@ class Toxic:
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         """Handle traffic that an HTTP toxic cannot affect.
 
-        Such traffic is either a connection that does not carry HTTP/1.1 (any longer), or `count` requests that follow a
-        message whose end is ambiguous. `kind` is the name of the effect counter that gives the reason.
+        Such traffic is either a connection that does not carry HTTP/1.1 or has stopped doing so, or `count` requests
+        that could not be parsed because the end of an earlier message was ambiguous. `kind` is the name of the effect
+        counter that gives the reason.
         """
 
     def shapes(self, direction: int) -> bool:
@@ -225,8 +228,8 @@ class Toxic:
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         """Return the chunks to send for data that arrived at time `at`. Their times must never decrease.
 
-        `exchange` is the HTTP exchange to which the data belongs, or None for other protocols. A toxic that
-        `acts_on_bytes_only` may rely only on the number of the exchange.
+        `exchange` is the HTTP exchange to which the data belongs, or None for other protocols. If `acts_on_bytes_only`
+        is true, the toxic may read only `exchange.number`.
         """
         return [(at, data)]
 
@@ -287,9 +290,9 @@ class TrafficFault(ABC):
         self.pulse = parameters.pulse
         self.probability = parameters.probability
         self.order = parameters.order
-        """The sort key among the faults of the proxy. A replacement for this fault has the same order.
+        """The sort key among the faults of the proxy. A fault that replaces this one has the same key.
 
-        Faults with order 0 come first, in the order of their injection.
+        Faults with the key 0 come first, in the order of their injection.
         """
         self.match = Matcher(parameters.match)
         self.sample = None if parameters.sample is None else ClientSampler(parameters.sample, seed)
@@ -310,7 +313,7 @@ class TrafficFault(ABC):
         return NEVER
 
     def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it
-        """Handle being replaced by another fault. The affected connections must then stay open."""
+        """Prepare for being replaced by another fault. The replacement must not close the affected connections."""
 
     def attach(self, client: ClientInfo, now: float) -> Toxic | None:
         """Return the toxic for a connection, or None if it is not selected. Connections are attached oldest first."""
@@ -330,12 +333,12 @@ class TrafficFault(ABC):
         """Return the toxic for a matching connection, or None. Connections are numbered from 0 at the injection."""
 
     def selects_connection(self, connection_number: int, client: ClientInfo) -> bool:
-        """Return whether `sample` and `probability` select this connection. An unselected one is counted."""
+        """Return whether `sample` and `probability` select this connection. If not, count it in the effect."""
         if self.sample is not None:
-            sampled = self.sample.contains(client.address, connection_number)
+            is_in_sample = self.sample.contains(client.address, connection_number)
             if client.sampled is not None:
-                client.sampled[self] = sampled
-            if not sampled:
+                client.sampled[self] = is_in_sample
+            if not is_in_sample:
                 self.effect.add("control")
                 return False
         return self.is_selected_by_probability(connection_number) or self.skip_by_probability()
@@ -345,7 +348,8 @@ class TrafficFault(ABC):
     ) -> bool:
         """Return whether `match`, `sample` and `probability` all select a request.
 
-        An unselected request is counted as `unmatched`, `control` or `passed`, respectively.
+        A request that one of the three rejects increments the effect counter `unmatched`, `control` or `passed`,
+        respectively.
         """
         if not self.match.matches_request(exchange.head):
             return self.skip_unmatched()
@@ -357,11 +361,11 @@ class TrafficFault(ABC):
         """Return whether the request is in the sample. If not, count it in the control group."""
         if self.sample is None:
             return True
-        sampled = self.sample.contains(client.address, connection_number, exchange.head)
-        exchange.sampled = sampled or bool(exchange.sampled)
-        if not sampled:
+        is_in_sample = self.sample.contains(client.address, connection_number, exchange.head)
+        exchange.sampled = is_in_sample or bool(exchange.sampled)
+        if not is_in_sample:
             self.effect.add("control")
-        return sampled
+        return is_in_sample
 
     def skip_by_probability(self) -> bool:
         """Count a connection or request that `probability` did not select.
@@ -378,4 +382,6 @@ class TrafficFault(ABC):
 
     def is_selected_by_probability(self, *decision_id: int | str) -> bool:
         """Return True with the fault's probability. The same decision ID always gives the same result."""
-        return self.probability == 1 or (self.probability > 0 and draw(self.seed, *decision_id) < self.probability)
+        if self.probability == 1:
+            return True
+        return self.probability > 0 and draw(self.seed, *decision_id) < self.probability

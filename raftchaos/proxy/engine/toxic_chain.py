@@ -5,6 +5,9 @@ A *toxic* is the state and behavior of one fault on one connection.
 Two kinds of fault are attached late. A fault that exempts the kubelet's health probes waits until the connection is
 known to come from a real client. A fault that matches on the host waits until the client has sent its TLS server name
 (SNI).
+
+A *real client* is any client other than the kubelet. The *tracker* parses the connection's traffic and knows its
+protocol.
 """
 
 from __future__ import annotations
@@ -52,11 +55,11 @@ class ToxicChain:
         self.acts_on_bytes_only = False
         """Whether there is at least one toxic, and all of them act only on bytes."""
         self.is_new = True
-        """The value of `ClientInfo.is_new` for faults that are attached now."""
+        """Whether faults that are attached now should treat the connection as just opening."""
         self.kubelet_detector: KubeletDetector | None = None
         """The detector, for as long as it is unclear whether the connection is a kubelet probe."""
         self.silence_deadline = NEVER
-        """The time at which a connection that is still silent counts as a real client's."""
+        """The time after which a connection that has sent nothing is assumed to come from a real client."""
         self.is_real_client = True
         """Whether the connection comes from a real client. If false, faults that exempt probes are not attached."""
         self.awaits_server_name = False
@@ -66,8 +69,8 @@ class ToxicChain:
         """Initialize the chain for a new connection from an IP address, given the faults on the proxy."""
         self._client_address = address
         self.proxy_faults = list(faults)
-        if spared_probes := [probe for fault in self.proxy_faults for probe in fault.exempt_probes]:
-            self.kubelet_detector = KubeletDetector(spared_probes)
+        if exempt_probes := [probe for fault in self.proxy_faults for probe in fault.exempt_probes]:
+            self.kubelet_detector = KubeletDetector(exempt_probes)
             self.silence_deadline = now + SILENCE_TIMEOUT_SECONDS
             self.is_real_client = False
 
@@ -97,11 +100,12 @@ class ToxicChain:
         self.awaits_server_name = self._tracker.host is None and any(fault.match.hosts for fault in faults)
         if self.awaits_server_name:
             faults = [fault for fault in faults if not fault.match.hosts]
-        previous = self._toxic_by_fault
+        previous_toxics = self._toxic_by_fault
         self._toxic_by_fault = {
-            fault: previous[fault] if fault in previous else self._new_toxic(fault, now) for fault in faults
+            fault: previous_toxics[fault] if fault in previous_toxics else self._new_toxic(fault, now)
+            for fault in faults
         }
-        for fault, toxic in previous.items():
+        for fault, toxic in previous_toxics.items():
             if toxic is not None and fault not in self._toxic_by_fault:
                 toxic.is_reverted = True
                 self._hand_over_state(fault, toxic)
@@ -111,8 +115,10 @@ class ToxicChain:
         self.toxics = toxics = [toxic for toxic in self._toxic_by_fault.values() if toxic is not None]
         self.closing_toxics = [toxic for toxic in toxics if toxic.may_close]
         self.acts_on_bytes_only = bool(toxics) and all(toxic.acts_on_bytes_only for toxic in toxics)
-        memberships = [sampled for fault, sampled in self._in_sample.items() if fault in self._toxic_by_fault]
-        self._tracker.sampled = any(memberships) if memberships else None
+        sample_memberships = [
+            is_in_sample for fault, is_in_sample in self._in_sample.items() if fault in self._toxic_by_fault
+        ]
+        self._tracker.sampled = any(sample_memberships) if sample_memberships else None
 
     def close(self) -> None:
         """Detach all toxics because the connection has closed."""
@@ -125,7 +131,7 @@ class ToxicChain:
         self.acts_on_bytes_only = False
 
     def _hand_over_state(self, fault: TrafficFault, toxic: Toxic) -> None:
-        """Pass the state of a detached toxic to the toxic of the fault that replaces it, if there is one."""
+        """Pass the state of a detached toxic to its successor. A replacement fault has the same nonzero `order`."""
         for other_fault, successor in self._toxic_by_fault.items():
             if fault.order and other_fault.order == fault.order and successor is not None:
                 successor.take_over_from(toxic)
@@ -134,6 +140,7 @@ class ToxicChain:
         tracker = self._tracker
         toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
         if toxic is not None:
+            # The connection does not carry HTTP/1.1, and the counter's name says which protocol it carries instead.
             if tracker.non_http_counter and not tracker.unparsed_counter:
                 toxic.on_unsupported_traffic(tracker.non_http_counter)
             tracker.replay_protocol_notes(toxic)

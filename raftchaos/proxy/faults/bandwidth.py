@@ -2,6 +2,9 @@
 
 It simulates a link that carries one slice of data at a time. Each slice is sent when its last byte would have crossed
 that link.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
+*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ _MIN_SLICE_BYTES = 256
 _MIN_COUNTED_DELAY_SECONDS = 0.001
 """Data that is delayed by less than this has not reached the limit, and is not counted as affected."""
 _WINDOW_SECONDS = 0.5
-"""The seconds of traffic that may be buffered, enough to keep the flow steady when a timer fires late."""
+"""The buffer holds this many seconds of traffic, enough to keep the flow steady when a timer fires late."""
 
 
 class BandwidthToxic(ConnectionToxic["Bandwidth"]):
@@ -35,12 +38,8 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
         self._link_free_at = fault.shared_link_free_at or [0.0, 0.0]
 
     def buffer_limit(self, direction: int) -> int:
-        return int(
-            min(
-                max(limits.MAX_SHAPED_BYTES / 4, self.fault.bytes_per_second * _WINDOW_SECONDS),
-                limits.MAX_DELAYED_BYTES,
-            )
-        )
+        window_bytes = max(limits.MAX_SHAPED_BYTES / 4, self.fault.bytes_per_second * _WINDOW_SECONDS)
+        return int(min(window_bytes, limits.MAX_DELAYED_BYTES))
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
@@ -64,7 +63,7 @@ class Bandwidth(ConnectionFault):
 
     type: ClassVar[str] = "bandwidth"
     event_type: ClassVar[str] = SHAPED
-    event_counter: ClassVar[str] = "connections"  # `touched` counts bytes.
+    event_counter: ClassVar[str] = "connections"  # The default counter holds bytes, not events.
 
     def __init__(self, parameters: BandwidthParameters, seed: int) -> None:
         super().__init__(parameters, seed)

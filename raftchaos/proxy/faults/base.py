@@ -8,6 +8,9 @@ number, so they are reproducible.
 - An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
 - A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
 - A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions.
+
+A fault's *effect* is a set of named counters that report what it has done. An *exchange* is an HTTP request with its
+response.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ _BODY_SPECIFIC_HEADERS: Final = (
 """The headers that describe a particular body, and become wrong when it is replaced."""
 
 _SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
-"""An SQL comment. An unterminated one takes the rest of the text, to avoid a slow new search at each `/*`."""
+"""An SQL comment. An unterminated comment extends to the end of the text, which avoids rescanning at each `/*`."""
 _STRING_LITERAL: Final = re.compile(r"'[^']*+'?")
 _MAX_STATEMENT_SPLITS: Final = 16  # A query text is split into statements at no more than this many semicolons.
 _WRITE_STATEMENT: Final = re.compile(
@@ -58,8 +61,8 @@ _CONTROL_STATEMENT: Final = re.compile(
 )
 """A statement that controls the session or a transaction.
 
-Connection pools send these to clean up connections, so they are never refused, except for a COMMIT that a matcher
-names.
+Connection pools send these to clean up connections, so they are never refused. The exception is COMMIT, which is
+refused if a pattern in `match.query` starts with "commit".
 """
 
 
@@ -83,11 +86,9 @@ class ConnectionFault(TrafficFault):
     """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
-        return (
-            self.affect_connection(connection_number, client, now)
-            if self.selects_connection(connection_number, client)
-            else None
-        )
+        if not self.selects_connection(connection_number, client):
+            return None
+        return self.affect_connection(connection_number, client, now)
 
     @abstractmethod
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
@@ -217,7 +218,7 @@ class SpecifiedEdit(Edit):
         if self._counter == "responses" and (self.reads_body or self._has_changed):
             self._toxic.fault.add_name_header(head)
         if not self.reads_body and not self._has_changed:
-            self._toxic.fault.skip_by_probability()
+            self._toxic.fault.skip_by_probability()  # An unchanged message is counted like an unselected one.
 
     def body_prefix(self) -> bytes:
         return self._truncate_and_corrupt(self._spec.body or b"")
@@ -248,10 +249,11 @@ class SpecifiedEdit(Edit):
         if spec.corrupt_rate is None or is_reverted or not data:
             return data
         self._record_change()
-        return self._corruptor.apply(data)[0]
+        corrupted_data, _ = self._corruptor.apply(data)
+        return corrupted_data
 
-    def _record_change(self, differs: bool = True) -> None:
-        if differs and not self._has_changed:
+    def _record_change(self, is_different: bool = True) -> None:
+        if is_different and not self._has_changed:
             self._has_changed = True
             self._toxic.fault.effect.add_affected(self._counter)
 
@@ -333,7 +335,7 @@ class RefusingToxic(Toxic):
         return reply
 
     def override_state_query(self, request: Any) -> Any:
-        # A server that refuses only a random share of the requests has no state that it could report.
+        # If only a random share of the requests fails, no server state explains that, so report the real state.
         return self._fault.override_state_query(request) if self._fault.probability == 1 else None
 
 
@@ -352,12 +354,12 @@ class RefusingFault(TrafficFault):
         """Return the name of the effect counter under which a refusal of this request is counted."""
 
     def override_state_query(self, request: Any) -> Any:
-        """Return the data that makes a query about the server's state report the imitated state; see `Toxic.amend`."""
+        """Return the data that makes a status query report the imitated state; see `Toxic.override_state_query`."""
         return None
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self.sample is not None and not self.sample.contains(client.address, connection_number):
-            self.effect.add("control")
+            self.effect.add("control")  # Clients outside the sample form the control group.
             return None
         return RefusingToxic(self, connection_number)
 
@@ -372,7 +374,7 @@ class StatementFault(RefusingFault):
         self._query_globs = [Glob(pattern) for pattern in patterns]
         self._refuses_commits = any(pattern.startswith("commit") for pattern in patterns)
         self.has_query_matcher = bool(patterns)
-        """Whether a matcher selects the statements. If so, the server as a whole still reports its true state."""
+        """Whether `match.query` selects the statements. If so, status queries still report the server's real state."""
 
     def command_to_refuse(self, statement: str, *, include_reads: bool = False) -> str | None:
         """Return the SQL command, such as "UPDATE", if the statement should be refused, and otherwise None.
@@ -381,23 +383,23 @@ class StatementFault(RefusingFault):
             include_reads: Whether to also refuse statements that only read.
         """
         text = " ".join(_SQL_COMMENT.sub(" ", statement).lower().split())
-        parts = [part.strip() for part in _STRING_LITERAL.sub("''", text).split(";", _MAX_STATEMENT_SPLITS)]
-        if self._refuses_commits and parts[0] == "commit":
+        statements = [piece.strip() for piece in _STRING_LITERAL.sub("''", text).split(";", _MAX_STATEMENT_SPLITS)]
+        if self._refuses_commits and statements[0] == "commit":
             return "COMMIT"
-        parts = [part for part in parts if part and not _CONTROL_STATEMENT.match(part)]
-        if not parts:
+        statements = [piece for piece in statements if piece and not _CONTROL_STATEMENT.match(piece)]
+        if not statements:
             return None
-        write = next(filter(None, map(_WRITE_STATEMENT.match, parts)), None)
+        write_match = next(filter(None, map(_WRITE_STATEMENT.match, statements)), None)
         if self._query_globs:
             is_selected = any(glob.matches(text) for glob in self._query_globs)
         else:
-            is_selected = write is not None or include_reads
+            is_selected = write_match is not None or include_reads
         if not is_selected:
             self.skip_unmatched()
             return None
-        if write is None:
-            return parts[0].split()[0].upper()
-        return (write[1] or f"select {write[2]}").upper()
+        if write_match is None:
+            return statements[0].split()[0].upper()
+        return (write_match[1] or f"select {write_match[2]}").upper()
 
     def counter_name(self, request: Any) -> str:
         return "statements"

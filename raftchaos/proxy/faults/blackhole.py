@@ -1,6 +1,10 @@
 """The `blackhole` fault, which holds back data as if a cable had been unplugged.
 
 The connection stays open, unless the parameters close it after a delay or when the fault is reverted.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. A toxic *shapes*
+data by deciding which bytes are sent, and when. The fault's *effect* is a set of named counters that report what it has
+done.
 """
 
 from __future__ import annotations
@@ -81,6 +85,7 @@ class DroppingBlackholeToxic(BlackholeToxic):
 
     def on_wake(self, now: float) -> None:
         super().on_wake(now)
+        # Instead of closing at once, end the streams so that data which has already passed this toxic is delivered.
         self.cut_mode = CloseMode.CLOSE
         self.close_mode = None
 
@@ -91,7 +96,7 @@ class DroppingBlackholeToxic(BlackholeToxic):
 
 
 class Blackhole(ConnectionFault):
-    """Holds back data or, if it was set through the toxiproxy API, discards it."""
+    """Holds back data. If the fault was created through the toxiproxy-compatible API, it discards the data."""
 
     type: ClassVar[str] = "blackhole"
 

@@ -1,4 +1,7 @@
-"""The `connection_limit` fault, which resets new connections while `maxConnections` are open."""
+"""The `connection_limit` fault, which resets new connections while `maxConnections` are open.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 
 
 class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
-    """Occupies one slot of the limit until its connection closes, unless the connection was rejected."""
+    """Counts its connection toward the limit until the connection closes. A rejected connection does not count."""
 
     __slots__ = ()
 

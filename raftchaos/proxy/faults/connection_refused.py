@@ -1,9 +1,11 @@
 """The `connection_refused` fault, which makes a proxy refuse new connections.
 
-The kernel does not report the connections that it refuses at a closed port. The listener therefore accepts and resets
-the first connections, like a server that is shutting down. Once those resets prove that clients are connecting, the
-listener closes the port. If the fault selects only some connections, the port must stay open, and a toxic resets each
-selected connection.
+The kernel does not report the connections that it refuses at a closed port, so they could not be counted. The proxy's
+listener therefore accepts and resets the first connections, like a server that is shutting down. Once those resets
+prove that clients are connecting, the listener closes the port.
+
+If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a
+*toxic*, the object that applies a fault to one connection.
 """
 
 from __future__ import annotations
@@ -37,10 +39,9 @@ class ConnectionRefused(ConnectionFault):
     def __init__(self, parameters: ConnectionRefusedParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.refuses_all = self.probability == 1 and self.sample is None and parameters.match is None
-        """Whether the fault applies to all connections, in which case the listener refuses them and no toxic is needed.
-        """
+        """Whether the fault applies to all connections. If so, the listener refuses them and no toxic is needed."""
         self.may_close_port = parameters.close_immediately
-        """Whether the port may be closed: after the first reset, or at once with the internal parameter `unseen`."""
+        """Whether the listener may close the port: after the first reset, or at once if `close_immediately` is set."""
 
     def record_resets(self, count: int) -> None:
         """Record that `count` connections were reset."""

@@ -1,6 +1,9 @@
 """The `corrupt` fault, which changes random bytes or drops the second half of random bursts.
 
 A *burst* is the data that one read from the socket returned.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
+*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ class Corrupt(ConnectionFault):
     """Corrupts data regardless of its protocol. `rate` is the share of bytes or, for truncation, of bursts."""
 
     type: ClassVar[str] = "corrupt"
-    event_counter: ClassVar[str] = "connections"  # `touched` counts bytes.
+    event_counter: ClassVar[str] = "connections"  # The default counter holds bytes, not events.
 
     def __init__(self, parameters: CorruptParameters, seed: int) -> None:
         super().__init__(parameters, seed)

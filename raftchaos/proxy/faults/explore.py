@@ -1,11 +1,16 @@
-"""The `explore` fault, with which a proxy takes part in a search for weak spots.
+"""The `explore` fault, with which a proxy takes part in an exploration.
 
-A *trial token* is a header value that names the faults to inject into one request. On the proxy in front of the
-service, this fault runs the *entry*, which attaches the tokens. On each proxy with candidate faults, it runs the
-*injector*, which applies the faults that a token names. A proxy may run both.
+An *exploration* is an automatic search for sets of faults that break a service. The faults that it may choose from are
+its *candidates*. A *trial* is one request with a chosen set of candidates, which a *trial token* in a request header
+names. Every few seconds, the cluster's leader sends an *assignment* with the trials to run next, and receives a report
+of their outcomes.
 
-The `explore` fault also activates the *global fault*, which affects all traffic, while an unexpired assignment from the
-leader names one.
+This fault consists of up to three parts:
+
+- The *entry* runs on the proxy in front of the service. It adds trial tokens to requests.
+- The *injector* runs on each proxy that has candidates. It applies the faults that a token names.
+- A *global fault* is a candidate that cannot be limited to single requests, and therefore affects all traffic. It is
+  active while an unexpired assignment names it.
 """
 
 from __future__ import annotations
@@ -27,13 +32,13 @@ from raftchaos.proxy.explore.ingress import SearchEntry
 from raftchaos.proxy.explore.injector import TrialInjector
 
 _MAX_TRIALS_PER_REPORT: Final = limits.MAX_CONTROL_FRAME_BYTES // 16
-"""The limit for all proxies together, so that a report fits into one control frame at up to 9 bytes per trial."""
+"""The limit for all proxies together. At up to 9 bytes per trial, a report fits into one control message."""
 
 F = TypeVar("F", bound=TrafficFault)
 
 
 class Explore(TrafficFault):
-    """A composite fault that delegates to its parts, which share its effect counters."""
+    """A composite fault that delegates to its parts. All parts count their actions in its `effect`."""
 
     type: ClassVar[str] = "explore"
 
@@ -42,20 +47,21 @@ class Explore(TrafficFault):
         self._exploration = parameters.decode_exploration()
         self._entry: SearchEntry | None = None
         self._injector: TrialInjector | None = None
-        self._candidate_effects: dict[int, CandidateEffect] = {}  # These are the candidates of this proxy, by index.
-        self._global_fault: int | None = None
+        # The counters of this proxy's candidates, by index.
+        self._candidate_effects: dict[int, CandidateEffect] = {}
+        self._global_fault: int | None = None  # The index of the candidate that is the global fault.
         self._expires_at = 0.0  # The global fault expires at this time.
         # This is empty unless the global fault belongs to this proxy.
         self._global_fault_parts: list[TrafficFault] = []
 
     def bind_to_proxy(self, proxy: ProxySpec) -> None:
         exploration = self._exploration
-        name = proxy.name if proxy.cluster is None else proxy.cluster.name
+        proxy_name = proxy.name if proxy.cluster is None else proxy.cluster.name
         codec = TrialHeaderCodec(exploration.header, self.seed)
-        if name == exploration.entry:
+        if proxy_name == exploration.entry:
             self._entry = self._with_effect(SearchEntry(exploration, codec, self.seed))
         local_candidates = {
-            index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == name
+            index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == proxy_name
         }
         if not local_candidates:
             return
@@ -72,7 +78,7 @@ class Explore(TrafficFault):
         is_third_party = proxy.upstream.startswith("https://") and self._entry is None
         max_trials = _MAX_TRIALS_PER_REPORT // len({candidate.proxy for candidate in exploration.candidates})
         self._injector = self._with_effect(
-            TrialInjector(name, faults, codec, strip_tokens=is_third_party, max_trials=max_trials)
+            TrialInjector(proxy_name, faults, codec, strip_tokens=is_third_party, max_trials=max_trials)
         )
         for request_faults in faults.values():
             for fault in filter(None, (request_faults.http, request_faults.grpc)):
@@ -84,8 +90,8 @@ class Explore(TrafficFault):
         return fault
 
     def active_parts(self, now: float) -> Sequence[TrafficFault]:
-        permanent = [part for part in (self._entry, self._injector) if part is not None]
-        return [*permanent, *self._global_fault_parts] if now < self._expires_at else permanent
+        permanent_parts = [part for part in (self._entry, self._injector) if part is not None]
+        return [*permanent_parts, *self._global_fault_parts] if now < self._expires_at else permanent_parts
 
     def next_switch_at(self, now: float) -> float:
         return self._expires_at if self._global_fault_parts and now < self._expires_at else NEVER
@@ -104,9 +110,11 @@ class Explore(TrafficFault):
             self._set_global_fault(assignment.global_fault, previous_fault)
             self._expires_at = sent_at + limits.TRIAL_LIFETIME
         report = TrialReport() if self._entry is None else self._entry.exchange(assignment, now, sent_at)
-        proxies = () if self._injector is None else (self._injector.take_observation(),)
-        injected = tuple(filter(None, map(CandidateEffect.take_counts, self._candidate_effects.values())))
-        return structs.replace(report, proxies=proxies, injection_counts=injected, global_fault=previous_fault)
+        proxy_observations = () if self._injector is None else (self._injector.take_observation(),)
+        injection_counts = tuple(filter(None, map(CandidateEffect.take_counts, self._candidate_effects.values())))
+        return structs.replace(
+            report, proxies=proxy_observations, injection_counts=injection_counts, global_fault=previous_fault
+        )
 
     def _set_global_fault(self, index: int | None, previous_index: int | None) -> None:
         candidates = () if self._exploration.look_only else self._exploration.candidates

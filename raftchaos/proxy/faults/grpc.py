@@ -1,6 +1,9 @@
 """The `grpc` fault, which fails gRPC calls with a status, aborts them after some messages, or delays them.
 
 It acts on HTTP/2 that is unencrypted or whose TLS the proxy terminates.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
+*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -23,10 +26,11 @@ class GrpcAction(StreamAction):
 
     def __init__(self, toxic: GrpcToxic, call_id: tuple[int, int]) -> None:
         fault = toxic.fault
-        super().__init__(() if fault.action == "status" and not fault.delays else fault.directions)
+        only_replies = fault.action == "status" and not fault.delays
+        super().__init__(() if only_replies else fault.directions)
         self._toxic = toxic
         self._call_id = call_id
-        self._last_counted_message = [-1, -1]  # One index for each direction.
+        self._last_counted_message = [-1, -1]  # The index of the last counted message in each direction.
         self.replies_locally = fault.action == "status"
         self.delays = fault.delays
         self.truncate_after = fault.after_messages if fault.action == "abort" else 0
@@ -65,7 +69,7 @@ class GrpcToxic(Toxic):
         self._call_number = -1
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_http2":
+        if kind != "skipped_http2":  # Other HTTP faults skip HTTP/2, but this fault acts on it.
             self.fault.effect.add(kind, count)
 
     def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
@@ -74,7 +78,7 @@ class GrpcToxic(Toxic):
             fault.skip_unmatched()
             return None
         if fault.action == "status" and not fresh:
-            return None
+            return None  # The service has already received the call, so it is too late to reply in its place.
         self._call_number += 1
         if not fault.selects_request(self._connection_number, self._call_number, self._client, call):
             return None
@@ -97,7 +101,8 @@ class Grpc(HttpFault):
         self.fault_name_headers: HeaderList = (
             [(FAULT_NAME_HEADER.lower(), self.type.encode())] if self.sends_name_header else []
         )
-        status = parameters.status or (None if self.action == "abort" else "UNAVAILABLE")
+        default_status = None if self.action == "abort" else "UNAVAILABLE"
+        status = parameters.status or default_status
         self.trailers = None if status is None else self._status_trailers(status, parameters.message)
 
     def _status_trailers(self, status: str | int, message: str) -> HeaderList:

@@ -2,6 +2,9 @@
 
 After that beginning, the connection is reset or closed, the response stalls, or the response ends as if it were
 complete.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
+a request with its response.
 """
 
 from __future__ import annotations
@@ -39,7 +42,8 @@ class StallToxic(ResponseEditToxic):
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if super().edit(direction, exchange, now) is not None:
             self._selected_exchange = exchange.number
-            # The response head ends with an empty line, so it counts as one more event.
+            # A server-sent event ends with an empty line. So does the response head, which therefore counts as an
+            # event.
             self._events = EventCountdown(1 + (self.fault.edit_spec.keep_events or 0))
             self._bytes_left = self.fault.edit_spec.keep_bytes or 0
         return None
@@ -84,8 +88,6 @@ class HttpAbort(HttpEditFault):
         return self.edit_spec.keep_events is None or (is_event_stream(response) and response.length is None)
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
-        return (
-            StallToxic(self, connection_number, client)
-            if self._stalls
-            else super().create_toxic(connection_number, client, now)
-        )
+        if self._stalls:
+            return StallToxic(self, connection_number, client)
+        return super().create_toxic(connection_number, client, now)

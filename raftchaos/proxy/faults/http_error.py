@@ -1,6 +1,9 @@
 """The `http_error` fault, which answers HTTP requests with an error instead of forwarding them.
 
 The service never sees those requests, and the connection stays open.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
+a request with its response. A *decision ID* identifies one random decision, so that the same seed reproduces it.
 """
 
 from __future__ import annotations
@@ -39,8 +42,8 @@ class HttpError(HttpFault):
     """Selects requests by a pattern and builds their error responses.
 
     The pattern `random` selects each request independently. With `burst`, each randomly selected request starts a
-    series of errors. With `sequential`, each client gets a series of errors first, optionally alternating with a series
-    of requests that pass.
+    series of errors. With `sequential`, the first requests of each client fail. If `passesInRow` is set, that many
+    requests then succeed, and the cycle repeats.
     """
 
     type: ClassVar[str] = "http_error"
@@ -91,10 +94,8 @@ class HttpError(HttpFault):
         if not super().selects_request(connection_number, request_number, client, exchange):
             return False
         if self._pattern == "sequential":
-            return (
-                self._advance_sequence(self._client_key.extract(client.address, connection_number, exchange.head) or "")
-                or self.skip_by_probability()
-            )
+            client_key = self._client_key.extract(client.address, connection_number, exchange.head) or ""
+            return self._advance_sequence(client_key) or self.skip_by_probability()
         return True
 
     def _selects_for_burst(

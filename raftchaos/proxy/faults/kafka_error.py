@@ -4,6 +4,9 @@ Each error appears in the same responses and fields as with a real broker. For m
 forwarding the request. If only some of a request's topics match, the others are forwarded and the errors are merged
 into the broker's response. Metadata errors, errors that follow a write, and throttling are applied by rewriting the
 response.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
+*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ _LOADED_GROUP_APIS: Final = (
     kafka.OFFSET_FETCH,
     kafka.GROUP_HEARTBEAT,
 )
-# A coordinator that is still loading its groups rejects the requests above, but accepts heartbeats.
+# A coordinator that is still loading its groups rejects `_LOADED_GROUP_APIS`, but accepts heartbeats.
 _COORDINATOR_APIS: Final = (*_LOADED_GROUP_APIS, kafka.HEARTBEAT)
 
 _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
@@ -64,7 +67,7 @@ _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
     "unknown_leader_epoch": (75, _READ_APIS),
     "invalid_record": (87, _WRITE_APIS),
 }
-"""For each error, Kafka's error code and the requests that brokers answer with it."""
+"""For each error, Kafka's error code and the kinds of request to which a broker can respond with that code."""
 _THROTTLE = 0
 _LEADER_NOT_AVAILABLE = 5
 _NOT_LEADER_OR_FOLLOWER = 6
@@ -88,7 +91,7 @@ class KafkaErrorToxic(KafkaToxic):
         self._muted_until = 0.0
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_kafka":
+        if kind != "skipped_kafka":  # HTTP faults skip Kafka, but this fault acts on it.
             self._fault.effect.add(kind, count)
 
     def shapes(self, direction: int) -> bool:
@@ -100,10 +103,13 @@ class KafkaErrorToxic(KafkaToxic):
     def handles_api(self, key: int) -> bool:
         return key in self._fault.api_keys
 
-    def _selects(self, matched: object) -> bool:
-        """Return whether the current request gets the error, and count it. `matched` is tested for truth."""
+    def _selects(self, matches: object) -> bool:
+        """Return whether the current request gets the error, and count the request.
+
+        `matches` is truthy if the request matches the fault. For example, it may be the list of matching topics.
+        """
         fault = self._fault
-        if not matched:
+        if not matches:
             return fault.skip_unmatched()
         self._request_number += 1
         if not fault.is_selected_by_probability(self._connection_number, self._request_number):
@@ -166,7 +172,8 @@ class KafkaErrorToxic(KafkaToxic):
         message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in failed_ids]
         if not message.fields["topics"]:
             return RequestChange(local_response=request.encode_response({"topics": failed_topics}))
-        message.fields["wait"] = 0  # A broker answers a Fetch request with an error immediately.
+        # Set the maximum wait to 0, because a broker returns Fetch errors without waiting.
+        message.fields["wait"] = 0
 
         def add_failed_topics(response_frame: bytes, now: float) -> bytes:
             response = request.read_response(response_frame, api.response_prefix_schema or api.response_schema)
@@ -238,7 +245,7 @@ class KafkaErrorToxic(KafkaToxic):
         return response.encode()
 
     def _throttle(self, request: RequestHeader, frame: bytes, now: float) -> bytes:
-        """Add a throttle time to a response and, like a broker, ignore the client for that time."""
+        """Add a throttle time to a response and, like a broker, hold the client's next requests for that time."""
         assert request.api is not None
         response = request.read_response(frame, request.api.response_prefix_schema or request.api.response_schema)
         response.fields["throttle"] = self._fault.throttle_ms
@@ -271,7 +278,9 @@ class KafkaError(TrafficFault):
 
     def matches(self, topic: FieldValues | None, group: bytes | None) -> bool:
         """Return whether the matcher accepts a topic and a consumer group. Either is None if the request has none."""
-        name = None if topic is None else topic.get("name") or TOPIC_NAMES.get(topic.get("id", 0))
+        name = None
+        if topic is not None:
+            name = topic.get("name") or TOPIC_NAMES.get(topic.get("id", 0))
         return all(
             not globs or (value is not None and any(glob.matches(value.decode(errors="replace")) for glob in globs))
             for globs, value in ((self.topic_globs, name), (self._group_globs, group))
@@ -279,6 +288,6 @@ class KafkaError(TrafficFault):
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self.sample is not None and not self.sample.contains(client.address, connection_number):
-            self.effect.add("control")
+            self.effect.add("control")  # Clients outside the sample form the control group.
             return None
         return KafkaErrorToxic(self, connection_number)

@@ -1,7 +1,10 @@
 """The `latency` fault, which delays data while preserving its order and throughput.
 
-If the matcher or the sample needs HTTP, only the matching requests and responses are delayed. Otherwise, all data of
-the selected connections is delayed.
+If the parameters `match` or `sample` refer to properties of HTTP requests, only the selected requests and responses are
+delayed. Otherwise, all data of the selected connections is delayed.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
+a request with its response. The fault's *effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -92,15 +95,16 @@ class LatencyToxic(HttpToxic["Latency"]):
         chunks: TimedChunks = []
         self._event_due_at = max(self._event_due_at, at)
         while data:
-            event_ended = self._current_event.done
-            # The line break that ends an HTTP chunk is sent with its event, or clients would not read the event yet.
-            size = len(data) - len(data.lstrip(b"\r\n")) if event_ended else 0
-            if event_ended and not size:
+            has_event_ended = self._current_event.done
+            # Send the line break that ends an HTTP chunk together with the event. Clients would otherwise wait for it
+            # before they read the event.
+            piece_bytes = len(data) - len(data.lstrip(b"\r\n")) if has_event_ended else 0
+            if has_event_ended and not piece_bytes:
                 self._current_event = EventCountdown(1)
                 self._event_due_at += delay
-            size = size or self._current_event.consume(data)
-            chunks.append((self._event_due_at, data[:size]))
-            data = data[size:]
+            piece_bytes = piece_bytes or self._current_event.consume(data)
+            chunks.append((self._event_due_at, data[:piece_bytes]))
+            data = data[piece_bytes:]
         return chunks
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:

@@ -1,4 +1,7 @@
-"""The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction."""
+"""The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
         if len(allowed_data) == bytes_left and not self._limit_reached:
             self._limit_reached = True
             self.fault.effect.add_affected("connections")
-            self.cut_mode = CloseMode.CLOSE
+            self.cut_mode = CloseMode.CLOSE  # Close after the allowed data has been delivered.
         return [(at, allowed_data)] if allowed_data else []
 
 

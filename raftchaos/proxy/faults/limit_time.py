@@ -1,4 +1,7 @@
-"""The `limit_time` fault, which closes a connection `limitMs` after its first byte."""
+"""The `limit_time` fault, which closes a connection `limitMs` after its first byte.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class LimitTimeToxic(ConnectionToxic["LimitTime"]):
-    """Starts a timer at the first byte of one connection, and closes the connection when it expires."""
+    """Starts a timer at the first byte of one connection, and closes the connection when the timer expires."""
 
     __slots__ = ("_timer_started",)
 

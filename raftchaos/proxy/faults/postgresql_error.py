@@ -17,7 +17,7 @@ class _Failure(NamedTuple):
     message: str
     """The error message, in which {} stands for the SQL command, such as UPDATE."""
     scope: str = "statements"
-    """The thing that fails: "statements", open "sessions", or "logins"."""
+    """What the error affects: "statements", "sessions" that are already open, or new "logins"."""
 
 
 _FAILURES: Final = {
@@ -73,9 +73,9 @@ class PostgreSqlError(StatementFault):
         if match := _SHOW_READ_ONLY.fullmatch(request.statement):
             return f"SELECT 'on'::text AS {match[1]}".encode()
         if "'" in request.statement or not request.statement.lstrip().lower().startswith("select"):
-            return None  # The function name might be part of the data rather than a call.
-        text, replacements = _IS_IN_RECOVERY_CALL.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
-        return text.encode() if replacements else None
+            return None  # The function's name might appear as data rather than as a call.
+        text, replacement_count = _IS_IN_RECOVERY_CALL.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
+        return text.encode() if replacement_count else None
 
     def counter_name(self, request: PostgresRequest) -> str:
         return "statements" if request.statement else "connections"

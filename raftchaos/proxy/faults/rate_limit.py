@@ -1,4 +1,8 @@
-"""The `rate_limit` fault, which answers requests that exceed a token bucket with status 429 and Retry-After."""
+"""The `rate_limit` fault, which answers requests that exceed a token bucket with status 429 and Retry-After.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
+a request with its response.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +29,9 @@ class RateLimitToxic(HttpToxic["RateLimit"]):
     def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
         if not self.selects(exchange):
             return None
-        wait_seconds = self.fault.take_token(self.client, self.request_id[0], exchange, now)
+        wait_seconds = self.fault.take_token(self.client, self._connection_number, exchange, now)
         if wait_seconds == 0:
-            self.fault.skip_by_probability()
+            self.fault.skip_by_probability()  # A request within the limit is counted like an unselected one.
             return None
         self.fault.effect.add_affected("requests")
         retry_header = f"Retry-After: {math.ceil(wait_seconds)}"
@@ -64,11 +68,9 @@ class RateLimit(HttpFault):
     def _bucket_key(self, client: ClientInfo, connection_number: int, exchange: Exchange) -> str:
         if self._shared_scope == "route":
             return f"{exchange.head.method} {path_of(exchange.head)}"
-        return (
-            ""
-            if self._client_key is None
-            else self._client_key.extract(client.address, connection_number, exchange.head) or ""
-        )
+        if self._client_key is None:
+            return ""
+        return self._client_key.extract(client.address, connection_number, exchange.head) or ""
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         return RateLimitToxic(self, connection_number, client)

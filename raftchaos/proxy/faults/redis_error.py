@@ -61,9 +61,9 @@ class _ServerState(NamedTuple):
 
     message: str
     """The error message, as Redis 7.0 sends it."""
-    rejected: frozenset[str] = frozenset()
-    """The commands that are rejected. If empty, all commands except `allowed` are rejected."""
-    allowed: frozenset[str] = frozenset()
+    rejected_commands: frozenset[str] = frozenset()
+    """The commands that are rejected. If empty, all commands except `allowed_commands` are rejected."""
+    allowed_commands: frozenset[str] = frozenset()
     info_replacements: Mapping[bytes, bytes] = {}
     """Lines of the replies to INFO and CLUSTER INFO, each with its replacement."""
 
@@ -74,7 +74,7 @@ _SERVER_STATES: Final = {
     ),
     "loading": _ServerState(
         "LOADING Redis is loading the dataset in memory",
-        allowed=_ALLOWED_WHILE_LOADING,
+        allowed_commands=_ALLOWED_WHILE_LOADING,
         info_replacements={b"loading:0": b"loading:1"},
     ),
     "oom": _ServerState(
@@ -82,12 +82,12 @@ _SERVER_STATES: Final = {
     ),
     "clusterdown": _ServerState(
         "CLUSTERDOWN The cluster is down",
-        allowed=_KEYLESS_COMMANDS,
+        allowed_commands=_KEYLESS_COMMANDS,
         info_replacements={b"cluster_state:ok": b"cluster_state:fail"},
     ),
     "masterdown": _ServerState(
         "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-        allowed=_ALLOWED_ON_STALE_REPLICA,
+        allowed_commands=_ALLOWED_ON_STALE_REPLICA,
         info_replacements={
             b"role:master": b"role:slave\r\nmaster_link_status:down",
             b"master_link_status:up": b"master_link_status:down",
@@ -96,9 +96,11 @@ _SERVER_STATES: Final = {
     "noreplicas": _ServerState("NOREPLICAS Not enough good replicas to write.", _WRITE_COMMANDS),
     "busy": _ServerState(
         "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
-        allowed=_ALLOWED_DURING_SCRIPT,
+        allowed_commands=_ALLOWED_DURING_SCRIPT,
     ),
-    "tryagain": _ServerState("TRYAGAIN Multiple keys request during rehashing of slot", allowed=_KEYLESS_COMMANDS),
+    "tryagain": _ServerState(
+        "TRYAGAIN Multiple keys request during rehashing of slot", allowed_commands=_KEYLESS_COMMANDS
+    ),
 }
 _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
@@ -120,16 +122,14 @@ class RedisError(RefusingFault):
     def error_reply(self, request: RedisCommand) -> bytes | None:
         name = request.name
         state = self._state
-        is_rejected = name in state.rejected if state.rejected else name not in state.allowed
+        is_rejected = name in state.rejected_commands if state.rejected_commands else name not in state.allowed_commands
         if self._command_globs:
             is_rejected = any(glob.matches(name) for glob in self._command_globs)
         if is_rejected and (not self._key_globs or any(glob.matches(request.argument) for glob in self._key_globs)):
             # A replica rejects writes as READONLY, even when its primary is down.
-            return (
-                _READONLY_REPLY
-                if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS
-                else self._error_reply
-            )
+            if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS:
+                return _READONLY_REPLY
+            return self._error_reply
         self.skip_unmatched()
         return None
 
@@ -137,9 +137,9 @@ class RedisError(RefusingFault):
         return "commands"
 
     def override_state_query(self, request: RedisCommand) -> Callable[[bytes], bytes] | None:
-        """Return a function that rewrites the true reply to report the imitated state, or None.
+        """Return a function that rewrites the server's reply to report the imitated state, or None.
 
-        With a matcher, only some commands fail, so the server keeps reporting its true state.
+        If `match` names commands or keys, only some commands fail, so the server keeps reporting its real state.
         """
         name = request.name
         replacements = {} if self._command_globs or self._key_globs else self._state.info_replacements

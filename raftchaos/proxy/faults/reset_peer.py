@@ -1,7 +1,9 @@
 """The `reset_peer` fault, which resets connections (TCP RST) after a delay of `afterMs`.
 
-The delay starts when the connection opens or the fault is injected, whichever is later. With `since: firstByte`, it
-starts at the first byte after that.
+The delay starts when the connection opens or the fault is injected, whichever is later. With `since: firstByte`, the
+delay starts only when the next byte arrives.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
 """
 
 from __future__ import annotations
@@ -63,6 +65,8 @@ class FirstByteResetToxic(ResetToxic):
 
     def on_wake(self, now: float) -> None:
         super().on_wake(now)
+        # Instead of resetting at once, end the streams at this toxic. The reset follows the data that has already
+        # passed.
         self.cut_mode = self.close_mode
         self.close_mode = None
 

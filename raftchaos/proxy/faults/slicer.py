@@ -1,4 +1,7 @@
-"""The `slicer` fault, which forwards data in small pieces with a pause before each."""
+"""The `slicer` fault, which forwards data in small pieces with a pause before each.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
+"""
 
 from __future__ import annotations
 
@@ -63,14 +66,12 @@ class Slicer(ConnectionFault):
         self.directions = DIRECTIONS[parameters.direction]
 
     def draw_size(self, *decision_id: int | str) -> int:
-        """Return the size in bytes of the piece that `decision_id` identifies."""
+        """Return the random size of a piece in bytes. The same `decision_id` always gives the same size."""
         if not self._variation_bytes:
             return self._average_bytes
-        return (
-            self._average_bytes
-            - self._variation_bytes
-            + int(draw(self.seed, "size", *decision_id) * (2 * self._variation_bytes + 1))
-        )
+        min_bytes = self._average_bytes - self._variation_bytes
+        size_count = 2 * self._variation_bytes + 1
+        return min_bytes + int(draw(self.seed, "size", *decision_id) * size_count)
 
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> SlicerToxic:
         self.effect.add("connections")

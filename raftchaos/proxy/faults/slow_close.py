@@ -1,4 +1,7 @@
-"""The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN)."""
+"""The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN).
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):
-    """Delays the end of the streams of one connection."""
+    """Delays the end of stream (EOF) on one connection."""
 
     __slots__ = ()
 
@@ -20,7 +23,7 @@ class SlowCloseToxic(ConnectionToxic["SlowClose"]):
 
     def eof_due_at(self, direction: int, at: float) -> float:
         if self.fault.delay_seconds:
-            self.fault.effect.add_affected("ends")
+            self.fault.effect.add_affected("ends")  # This counter holds the number of delayed EOFs.
         return at + self.fault.delay_seconds
 
 

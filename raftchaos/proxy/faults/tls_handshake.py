@@ -1,7 +1,7 @@
 """The `tls_handshake` fault, which presents an invalid certificate to new clients or delays their handshake.
 
-The handshake ends before the proxy's engine sees the connection. The listener therefore consults this fault directly,
-and no toxic is attached.
+Other faults attach a *toxic* to each connection, an object that acts on its traffic. Toxics are attached only after the
+handshake, which is too late for this fault. The proxy's listener therefore consults this fault directly.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class TlsHandshake(ConnectionFault):
         """The time to wait before a handshake with the regular certificate begins."""
 
     def selects_client(self, address: str) -> bool:
-        """Return whether the fault affects the next client, which has this IP address, and count the client."""
+        """Return whether the fault affects a new client with this IP address, and count the client."""
         return super().attach(ClientInfo(address), 0.0) is not None
 
     def attach(self, client: ClientInfo, now: float) -> None:

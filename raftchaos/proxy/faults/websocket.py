@@ -1,4 +1,8 @@
-"""The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection."""
+"""The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection.
+
+A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
+*effect* is a set of named counters that report what it has done.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,10 @@ from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame
 
 
 class DisableCompression(Edit):
-    """Removes the extensions from an upgrade request, because a compressed message depends on all earlier ones."""
+    """Removes the extensions from an upgrade request, which disables compression.
+
+    A compressed message depends on all earlier ones, so changing one would also damage the following messages.
+    """
 
     def edit_head(self, head: MutableHead) -> None:
         head.remove(b"Sec-WebSocket-Extensions")
@@ -39,14 +46,17 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         self._corruptors: list[ByteCorruptor | None] = [None, None]
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_websock":
+        if kind != "skipped_websock":  # Other HTTP faults skip WebSockets, but this fault acts on them.
             super().on_unsupported_traffic(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if direction != UPSTREAM:
             return None
         is_matching_upgrade = exchange.head.upgrade and self.fault.match.matches_request(exchange.head)
-        return DisableCompression() if is_matching_upgrade or self.fault.skip_unmatched() else None
+        if not is_matching_upgrade:
+            self.fault.skip_unmatched()
+            return None
+        return DisableCompression()
 
     def on_upgrade(self, exchange: Exchange) -> None:
         fault = self.fault
@@ -54,7 +64,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         if self._is_selected and fault.sample is not None:
             self._is_selected = fault.sample.contains(self.client.address, self._connection_number, exchange.head)
             if not self._is_selected:
-                fault.effect.add("control")
+                fault.effect.add("control")  # Clients outside the sample form the control group.
 
     @property
     def is_dropping_message(self) -> bool:

@@ -12,7 +12,10 @@ from collections.abc import Callable
 HostPort = tuple[str, int]
 """A host and a port."""
 AddressMapper = Callable[[HostPort], HostPort]
-"""Maps a server's address to the one that clients should use. An empty host means the responding server."""
+"""Maps a server's address to the address that clients should use.
+
+An empty host stands for the server that sent the response.
+"""
 
 
 class AddressRewriter(ABC):

@@ -1,4 +1,9 @@
-"""The base class of protocol filters, which parse a protocol other than HTTP/1.1 so that toxics can act on it."""
+"""The base class of protocol filters, which parse a protocol other than HTTP/1.1 so that toxics can act on it.
+
+A *toxic* is the state and behavior of one fault on one connection. The *engine* is the state machine of one connection;
+it calls the filter. A connection is *opaque* if its bytes are relayed without parsing. Methods do no I/O: they append
+commands, such as "send these bytes", to the list `out`.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +17,7 @@ from raftchaos.proxy.engine.toxic import Toxic
 class ProtocolFilter:
     """The parser and state of both directions of one connection. All hooks do nothing by default.
 
-    The engine passes data to `observe` while no toxic is active, and to `on_data` otherwise. Methods with an `out`
-    parameter append commands for the runtime to that list.
+    The engine passes data to `observe` while no toxic is active, and to `on_data` otherwise.
     """
 
     __slots__ = ()

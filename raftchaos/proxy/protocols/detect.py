@@ -1,8 +1,8 @@
 """Protocol detection: identify a connection that does not speak HTTP/1.1 by its first bytes.
 
-If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is relayed
-as opaque bytes. In both cases, HTTP faults cannot affect the connection, and report it under an effect counter such as
-`skipped_redis`.
+If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is
+*opaque*: its bytes are relayed without parsing. In both cases, HTTP faults cannot affect the connection. They report
+that by incrementing a counter that names the reason, such as `skipped_redis`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,11 @@ _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline],
     ("skipped_postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
     ("skipped_mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
 )
-"""For each database or broker: its effect counter, the direction of its first message, that message, and its filter."""
+"""The signatures of databases and brokers.
+
+Each consists of the name of the counter, the direction of the first message, a pattern for that message, and the filter
+class.
+"""
 
 
 def detect_protocol(

@@ -1,4 +1,4 @@
-"""Latency and error measurement for connections whose protocol is not parsed.
+"""Latency and error measurement for *opaque* connections, whose protocol is not parsed.
 
 In Redis, PostgreSQL, MySQL and most other protocols, client and server take turns. Latency and hangs can therefore be
 measured without a parser. An *exchange* lasts from the first bytes of a request to the first bytes of its response. A
@@ -15,7 +15,7 @@ from raftchaos.proxy.stats.counters import SecondCounters
 _LARGE_READ_BYTES: Final = 4 * 1024
 """A read of this size suggests that the client is still sending its request, as in an upload."""
 _GOODBYE_SECONDS: Final = 0.01
-"""A client that closes its direction this soon after sending data expects no response."""
+"""A client that half-closes this soon after sending data was logging out, and expects no response."""
 
 _BROKER_GREETING: Final = re.compile(rb"AMQP|\x10.{1,4}\0[\4\6]MQ|STOMP\n|CONNECT[\n ]|SSH-", re.DOTALL)
 """The first bytes of AMQP, MQTT, STOMP, NATS and SSH, whose clients send acknowledgments that get no response."""
@@ -68,11 +68,11 @@ class OpaqueExchangeTimer:
         self._protocol = "tls" if tls else "tcp"
         self._request_time = 0.0  # When the pending request was sent, or 0 if there is none.
         self._request_prefix = b""
-        self._bytes_spliced = False  # Whether the kernel has spliced more of the request since the last poll.
-        self._client_said_goodbye = False  # Whether the client closed its direction right after its last data.
-        self._request_time_at_last_poll = 0.0  # Set only once the client has closed its direction.
-        # If the client may later send data that gets no response, only the first exchange is measured. With TLS, that
-        # cannot be ruled out.
+        self._bytes_spliced = False  # Whether the kernel has forwarded client data since the last poll.
+        self._client_said_goodbye = False  # Whether the client half-closed right after its last data.
+        self._request_time_at_last_poll = 0.0  # This is set only after the client has half-closed.
+        # If the client may later send data that gets no response, only the first exchange is measured. That is always
+        # possible with TLS, because the protocol inside is unknown.
         self._first_exchange_only = tls
 
     @property
@@ -99,19 +99,19 @@ class OpaqueExchangeTimer:
         return True
 
     def on_spliced(self) -> None:
-        """Record that client data has bypassed the proxy through the kernel."""
+        """Record that the kernel has forwarded client data with splice(2), so that this timer has not seen it."""
         self._bytes_spliced = True
 
     def on_client_close(self, now: float) -> None:
-        """Record that the client closed its direction. Its last data may be a goodbye that needs no response."""
+        """Record that the client has half-closed. Its last data may be a logout message that needs no response."""
         self._client_said_goodbye = now - self._request_time < _GOODBYE_SECONDS
 
     def abandon_request(self, *, orderly: bool = False) -> None:
         """Count the pending request as unanswered, because no response can arrive anymore.
 
         Args:
-            orderly: Whether the client closed first and the server followed, which is normal for a server that only
-                receives.
+            orderly: Whether the client closed first and the server followed. This is normal for a server that never
+                responds, such as a log collector.
         """
         if self._awaits_response and (self._counts.service_has_responded or not orderly):
             self._counts.record_opaque_failure(self._protocol)
@@ -121,7 +121,7 @@ class OpaqueExchangeTimer:
         """Return how many seconds the client has been waiting for a response, or 0. Call this once per second.
 
         Args:
-            client_closed: Whether the client has closed its direction. It may still be reading, so its request is
+            client_closed: Whether the client has half-closed. The client may still be reading, so its request is
                 abandoned only if nothing arrives before the next poll.
         """
         if self._bytes_spliced and self._request_time:

@@ -2,6 +2,10 @@
 
 A fault can reject a request with an error in the server's own format. The filter tracks request boundaries from the
 first byte, even without a fault, so that a fault can start on a connection that has been open for hours.
+
+A *toxic* is the state and behavior of one fault on one connection. A *fragment* is a sequence of consecutive bytes of
+one message. After a parse error, the connection becomes *opaque*: its bytes are relayed without parsing. Methods do no
+I/O: they append commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ class ProtocolError(Exception):
     """The bytes belong to another protocol, or to a mode of this one in which requests cannot be delimited."""
 
     def __init__(self, counter: str = "unread_other") -> None:
-        """Record the name of the counter under which faults report the connection in their effects."""
+        """Create the error. Faults count the unparsable connection under the name `counter`, which gives the reason."""
         self.counter = counter
 
 
@@ -80,7 +84,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         """The active toxics that act on this protocol."""
         self.unparsable = self.must_reset = False
         self.unparsable_counter = "unread_other"
-        """The counter that explains why parsing failed. See `ProtocolError`."""
+        """The name under which faults count this connection if parsing has failed. See `ProtocolError`."""
         self.close_mode: CloseMode | None = None
 
     # ---- Protocol-specific hooks
@@ -111,7 +115,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     @abstractmethod
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
-        """Parse and forward data from the server while a toxic is active or its effects are still pending.
+        """Parse and forward data from the server while a toxic is active or `has_pending_work` is true.
 
         Raises:
             ProtocolError: The data cannot be parsed.
@@ -132,7 +136,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
 
     def injected_state(self, request: Any) -> Any:
-        """Return the server state that a toxic wants reported in response to the request, or None for the real one."""
+        """Return the server state to report in response to the request, or None to report the real state."""
         return next(
             (state for toxic in self.toxics if (state := toxic.override_state_query(request)) is not None), None
         )
@@ -148,7 +152,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self._try_parse_passively(direction, data)
         if direction == DOWNSTREAM:
             self.pipeline.record_response_data(data, now)
-            self.command_timer.on_sent(now, everything=True)
+            self.command_timer.on_sent(now, all_responses=True)
         elif self.pipeline.opaque_timer is not None:
             self.pipeline.opaque_timer.on_client_data(data, now)
 
@@ -177,11 +181,12 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self.command_timer.now = now
         if direction == UPSTREAM and self.pipeline.opaque_timer is not None:
             self.pipeline.opaque_timer.on_client_data(data, now)
-        if not (self.toxics or self.has_pending_work):  # Any active toxics act only on bytes.
+        # Toxics that act only on bytes do not need this filter.
+        if not (self.toxics or self.has_pending_work):
             self._try_parse_passively(direction, data)
             self.pipeline.emit(direction, None, data, now, out)
             return
-        unsent = self.unsent_bytes(direction)
+        unsent_data = self.unsent_bytes(direction)
         self._consumed_bytes = 0
         try:
             if direction == UPSTREAM:
@@ -191,9 +196,9 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         except ProtocolError as error:
             self.unparsable_counter = error.counter
             self.unparsable = True
-            # The pending effects of a fault cannot be completed on an opaque stream.
+            # Without parsing, the filter cannot finish a change that a fault has begun.
             self.must_reset = self.has_pending_work
-            self.pipeline.emit(direction, None, (unsent + data)[self._consumed_bytes :], now, out)
+            self.pipeline.emit(direction, None, (unsent_data + data)[self._consumed_bytes :], now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
         """Return the bytes that were received but not forwarded, because they cannot be parsed yet."""

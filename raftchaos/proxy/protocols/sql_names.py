@@ -31,10 +31,10 @@ _IGNORED_TEXT: Final = {
     False: re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|(?:'|\$(?!\d)).*", re.DOTALL),
     True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
 }
-"""Comments, and everything from the first literal onward. The key says whether double quotes delimit literals."""
+"""Patterns for comments and for everything from the first literal onward. The key is True for MySQL's syntax."""
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
-_LONG_NUMBER: Final = re.compile(rb"\d{3,}")  # Usually identifies a partition or a tenant.
+_LONG_NUMBER: Final = re.compile(rb"\d{3,}")  # Such a number usually identifies a partition or a tenant.
 
 
 def statement_name(statement: bytes, *, mysql: bool = False) -> str:
@@ -46,25 +46,28 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
     """
     # Statements that differ only in the values they compare share this prefix, and thus one cache entry.
     name = _parse_name(statement.partition(b"=")[0], mysql)
-    return name if " " in name else _parse_name(statement, mysql)
+    has_table = " " in name
+    return name if has_table else _parse_name(statement, mysql)
 
 
 @lru_cache(maxsize=512)
 def _parse_name(statement: bytes, mysql: bool) -> str:
     verb = b""
-    depth = 0
+    parenthesis_depth = 0
     awaited_keyword = b""
     for index, token in enumerate(_TOKEN.finditer(_IGNORED_TEXT[mysql].sub(b" ", statement))):
         word = token[0].lower()
-        if verb and not depth and not awaited_keyword and word not in _MODIFIERS:
+        if verb and not parenthesis_depth and not awaited_keyword and word not in _MODIFIERS:
             # This word is in the position of the table's name.
             table = word.translate(None, b'"`')
-            return (verb + b" " + _LONG_NUMBER.sub(b"N", table) if _TABLE_NAME.fullmatch(table) else verb).decode()
+            if not _TABLE_NAME.fullmatch(table):
+                return verb.decode()
+            return (verb + b" " + _LONG_NUMBER.sub(b"N", table)).decode()
         if word in (b"(", b")"):
-            depth += 1 if word == b"(" else -1
+            parenthesis_depth += 1 if word == b"(" else -1
         elif word == b";" and verb:
             break
-        elif depth:
+        elif parenthesis_depth:
             continue
         elif verb:
             awaited_keyword = b"" if word == awaited_keyword else awaited_keyword

@@ -16,4 +16,7 @@ From the outside in:
 - `fast_path` and `splice` are the two shortcuts.
 - `cluster_endpoints` gives each server of a Redis or Kafka cluster its own proxy port.
 - `timers` provides sub-millisecond timers for all connections.
+
+An *engine* is the state machine of one connection, and does no I/O itself. A *lease* is a deadline that the main
+process keeps extending; faults are reverted when it expires.
 """

@@ -2,9 +2,9 @@
 
 The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. A proxy
 for a cluster therefore has *spare ports*, each of which is a proxy of its own. `ClusterPortMap` assigns a spare port to
-each announced server, and stores the assignment in a file for the next proxy process.
+each announced server, and stores the assignment in a file so that it survives a restart of the proxy process.
 
-`AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in its responses.
+`AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in the server's responses.
 """
 
 from __future__ import annotations
@@ -68,19 +68,21 @@ class ClusterPortMap:
             UnsupportedFormat: The file has another format version.
         """
         try:
-            stored = await asyncio.to_thread(read_record, Path(spec.file), formats.CLUSTER_SERVERS, AnnouncedServers)
-            announced = stored or AnnouncedServers()
+            stored_servers = await asyncio.to_thread(
+                read_record, Path(spec.file), formats.CLUSTER_SERVERS, AnnouncedServers
+            )
+            announced_servers = stored_servers or AnnouncedServers()
         except UnsupportedFormat:
-            raise  # Starting anew would overwrite the file.
+            raise  # Starting with an empty map would overwrite the file.
         except RaftchaosError as error:
             log.error(
                 "assigning new ports to the servers of the cluster %s, because the saved ports are unreadable: %s",
                 spec.name,
                 error,
             )
-            announced = AnnouncedServers()
-        cluster = cls(spec, announced.servers)
-        if announced.problems:  # Clear the stored problems, which may have been fixed since.
+            announced_servers = AnnouncedServers()
+        cluster = cls(spec, announced_servers.servers)
+        if announced_servers.problems:  # Clear the stored problems, which may have been fixed since.
             cluster._schedule_save()
         return cluster
 
@@ -113,7 +115,7 @@ class ClusterPortMap:
         return proxy_host, self._port_by_server[server]
 
     def _is_proxy(self, host: str, port: int, local_ip: str) -> bool:
-        """Return whether a server already announces one of these proxies. Relaying to it would create a loop."""
+        """Return whether an announced address belongs to one of these proxies. Relaying to it would create a loop."""
         if port == self._first_port:
             proxy_host = self._first_host
         elif port in self._ports:
@@ -130,8 +132,8 @@ class ClusterPortMap:
 
         Clients can make a server announce any address, which would let them reach services that are private to this
         machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
-        `upstream_host`, which the administrator has configured, is of the same kind, and never with one of the peer's
-        own ports.
+        `upstream_host`, which the administrator has configured, has the same kind of address. Even then, the ports on
+        which raftchaos itself listens are forbidden.
 
         Raises:
             PermissionError: An address is not allowed.
@@ -140,16 +142,17 @@ class ClusterPortMap:
             if not (scope := _local_scope(str(host))):
                 continue
             upstream_addresses = await asyncio.get_running_loop().getaddrinfo(upstream_host, None)
-            if scope not in {_local_scope(str(address_info[4][0])) for address_info in upstream_addresses}:
+            upstream_scopes = {_local_scope(str(socket_address[0])) for *_, socket_address in upstream_addresses}
+            if scope not in upstream_scopes:
                 reason = (
-                    f"a {scope} address, but the upstream {upstream_host} does not; to allow this, give the "
+                    f"it has a {scope} address, but the upstream {upstream_host} does not; to allow this, give the "
                     f"upstream a {scope} address too"
                 )
             elif port in self.spec.forbidden_ports:
-                reason = "a port of this peer itself"
+                reason = "that is a port of this peer itself"
             else:
                 continue
-            self.report_problem(f"refusing to relay to {format_address(str(host), int(port))}: it has {reason}")
+            self.report_problem(f"refusing to relay to {format_address(str(host), int(port))}: {reason}")
             raise PermissionError(reason)
 
     def report_problem(self, problem: str) -> None:
@@ -173,11 +176,11 @@ class ClusterPortMap:
         """Write the file in a thread, because a hanging disk must not keep the process from reverting its faults."""
         while self._is_dirty:
             self._is_dirty = False
-            announced = AnnouncedServers(
+            announced_servers = AnnouncedServers(
                 tuple(format_address(*server) for server in self._port_by_server), tuple(self._problems)
             )
             try:
-                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced)
+                await asyncio.to_thread(write_record, Path(self.spec.file), formats.CLUSTER_SERVERS, announced_servers)
             except RaftchaosError as error:
                 log.error(
                     "cannot save the ports of the cluster %s, so they may change after a restart: %s",
@@ -213,7 +216,7 @@ class _TappedTransport:
 
 
 class AddressRewritingLayer(asyncio.Protocol):
-    """A protocol layer between the event loop and a connection's endpoint, like a TLS layer."""
+    """A layer that rewrites addresses before they reach the *endpoint*, the socket's usual asyncio protocol."""
 
     def __init__(self, endpoint: SocketEndpoint, cluster: ClusterPortMap, host: str) -> None:
         """Wrap the endpoint of the socket that leads to the server at `host`."""
@@ -227,10 +230,11 @@ class AddressRewritingLayer(asyncio.Protocol):
         self._awaits_first_request = True
 
     def _map_address(self, server: HostPort) -> HostPort:
-        return self._cluster.proxy_address((server[0] or self._host, server[1]), self._local_ip)
+        host, port = server
+        return self._cluster.proxy_address((host or self._host, port), self._local_ip)
 
     def _on_request_data(self, data: bytes) -> None:
-        """Show the rewriter the data that is sent to the server. The first byte identifies the protocol."""
+        """Pass the data that is sent to the server to the rewriter. The first byte identifies the protocol."""
         if self._awaits_first_request and data:
             self._awaits_first_request = False
             if data.startswith(_TLS_HANDSHAKE_BYTE):
@@ -255,8 +259,8 @@ class AddressRewritingLayer(asyncio.Protocol):
             self._endpoint.data_received(data)
 
     def eof_received(self) -> bool:
-        if self._rewriter is not None and (buffered := self._rewriter.flush()):
-            self._endpoint.data_received(buffered)
+        if self._rewriter is not None and (buffered_data := self._rewriter.flush()):
+            self._endpoint.data_received(buffered_data)
         self._endpoint.eof_received()
         return is_raw_transport(self._transport)
 

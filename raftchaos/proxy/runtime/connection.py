@@ -1,11 +1,15 @@
 """A proxied connection, which feeds socket events to its engine and executes the engine's commands.
 
-Data takes one of three routes. Small messages usually take a *fast path*, on which the engine catches up later
-(`raftchaos.proxy.runtime.fast_path`). Bulk transfers are *spliced* from socket to socket inside the kernel
-(`raftchaos.proxy.runtime.splice`). Everything else goes through the engine.
+The *engine* is the connection's state machine. It parses traffic and applies faults, but does no I/O. It is *passive*
+while no fault is active. An *endpoint* is the asyncio protocol of one of the two sockets. A *lease* is the deadline at
+which faults are reverted unless the main process extends it.
 
-A `direction` argument of an event identifies the socket from which that direction comes: UPSTREAM is the client's
-socket, and DOWNSTREAM the service's.
+Data takes one of three routes. Small messages usually take a *fast path*, which forwards them at once and replays them
+to the engine later (`raftchaos.proxy.runtime.fast_path`). Bulk transfers are *spliced* from socket to socket inside the
+kernel (`raftchaos.proxy.runtime.splice`). Everything else goes through the engine.
+
+UPSTREAM (0) is the direction from the client to the service, and DOWNSTREAM (1) the opposite. An event's `direction`
+identifies the socket from which that direction is read, and `1 - direction` identifies the other socket.
 """
 
 from __future__ import annotations
@@ -50,7 +54,7 @@ from raftchaos.proxy.tls.pinning import TlsClientKey
 # These bits are reasons to pause reading from a socket. The endpoints and the splicer use the other bits.
 _PAUSED_BY_ENGINE = 2  # The engine has returned a Pause command.
 _PAUSED_WHILE_CONNECTING = 4  # The service is not connected yet.
-_PAUSED_FOR_FAIRNESS = 16  # Other connections run first, because a fault may be slow on a large read.
+_PAUSED_FOR_FAIRNESS = 16  # A fault may be slow on a large read, so other connections get a turn.
 
 _LARGE_READ_BYTES = 64 * 1024
 _HTTP2_PREFACE_START = b"PRI"  # The HTTP/2 preface starts with these bytes, and no HTTP/1.1 request does.
@@ -120,21 +124,21 @@ class ProxyConnection:
         service = SocketEndpoint(self, DOWNSTREAM, fast_path.try_response, owner.now)
         client.opposite = service
         service.opposite = client
-        self._endpoints = client, service  # They are indexed by the direction that comes from them.
+        self._endpoints = client, service  # The index is the direction that is read from the endpoint.
         self._splicer: ConnectionSplicer | None = None  # It is created at the first large read.
-        self._early_data: list[bytes] = []  # The client sent this before the service was connected.
+        self._early_data: list[bytes] = []  # Data that the client sent before the service was connected.
         self._connect_task: asyncio.Task[None] | None = None
         # This is set while the client has received the proxy's certificate but has not sent any data.
         self._silent_tls_client: RejectionDetectingSSLObject | None = None
         self._engine_timer: ScheduledTimer | None = None
         self._fast_path_timer: ScheduledTimer | None = None
-        # This is set if the service is unreachable. It limits the wait for a request that a fault could answer.
+        # While the service is unreachable, a fault may still answer a request. This timer limits the wait for one.
         self._unreachable_timer: asyncio.TimerHandle | None = None
         self.is_closed = False
         self.client_fingerprint: TlsClientKey | None = None
         """The identity of the client program, if the proxy is learning which clients pin certificates."""
         self.client_sent_data: bool | None = None
-        """Whether the client of an `https://` service sent data (True) or left without sending any (False)."""
+        """For an `https://` service: True if the client sent data, False if it left without any, and otherwise None."""
 
     @property
     def is_ended(self) -> bool:
@@ -178,7 +182,7 @@ class ProxyConnection:
         self._endpoints[UPSTREAM].resume(_PAUSED_WHILE_CONNECTING)
 
     def on_data(self, direction: int, data: bytes, now: float) -> None:
-        """Handle data that the fast path without faults did not accept."""
+        """Handle data that `FastPath` did not accept."""
         engine = self.engine
         transport = self._endpoints[1 - direction].transport
         if not engine.is_passive:
@@ -203,7 +207,7 @@ class ProxyConnection:
             return
         self._stats.unsent_bytes[direction] += len(data)
         self.execute(engine.on_data(direction, data, now))
-        # Otherwise the event loop would keep reading this socket while it has data.
+        # Without this pause, the event loop would keep reading this socket for as long as it has data.
         if len(data) >= _LARGE_READ_BYTES:
             self._endpoints[direction].pause(_PAUSED_FOR_FAIRNESS)
             asyncio.get_running_loop().call_soon(self._endpoints[direction].resume, _PAUSED_FOR_FAIRNESS)
@@ -217,9 +221,9 @@ class ProxyConnection:
     def on_eof(self, direction: int) -> None:
         """Handle the end of the stream from the source of `direction`."""
         self._fast_path.catch_up()
-        left_silently = direction == UPSTREAM and self._on_client_leaving()
+        has_left_silently = direction == UPSTREAM and self._on_client_leaving()
         if (
-            not left_silently
+            not has_left_silently
             and self._endpoints[1 - direction].transport is None
             and not self._accept_without_upstream(direction)
         ):
@@ -228,7 +232,7 @@ class ProxyConnection:
             self.execute(self.engine.on_eof(direction, self._owner.now()))
 
     def _on_client_leaving(self) -> bool:
-        """Return whether the departing client never sent data, which counts as a rejection of the certificate."""
+        """Return whether a TLS client leaves without having sent data, and count that as a certificate rejection."""
         silent_tls_client = self._silent_tls_client
         self._silent_tls_client = None
         if silent_tls_client is None or self.engine.is_ended:
@@ -240,7 +244,8 @@ class ProxyConnection:
     def _buffer_early_data(self, direction: int, data: bytes) -> None:
         """Buffer client data that arrived before the service was connected. Empty data stands for EOF.
 
-        Reading is paused only now, because uvloop ignores a pause on a socket that has just been accepted.
+        Reading is paused here rather than when the client connects, because uvloop ignores a pause on a socket that has
+        just been accepted.
         """
         if direction == UPSTREAM and not self.engine.is_ended:
             if self._owner.tls is not None and not self._early_data:
@@ -424,9 +429,9 @@ class ProxyConnection:
                 self._fail_if_unreachable()
 
     def _accept_without_upstream(self, direction: int) -> bool:
-        """Return whether this is client input for an unreachable service, which a fault may still answer.
+        """Return whether the client's data should be processed although the service is unreachable.
 
-        If so, cancel the timer that limits the wait for that input.
+        A fault may still answer such data. If the result is True, the timer that limits the wait for it is canceled.
         """
         if self._unreachable_timer is None or direction != UPSTREAM:
             return False

@@ -1,8 +1,13 @@
-"""The root object of the proxy process: its proxies, their shared resources and the fault table.
+"""The root object of the *data plane*, the process that runs all proxies of a node.
 
-`DataPlane` carries out the requests of the control server. It also runs three kinds of timer: one reverts faults when
-their lease expires, one per proxy switches *pulses* (faults that turn on and off repeatedly), and one closes the
-*traffic bucket*, the statistics of each second.
+`DataPlane` owns the proxies, their shared resources and the table of active faults. It carries out the requests that
+the node's main process sends through the control socket. It also runs three kinds of timer:
+
+- One reverts faults when their *lease* expires. A lease is a deadline that the main process keeps extending.
+- One per proxy switches *pulses*, which are faults that turn on and off repeatedly.
+- One finishes the *traffic bucket*, the statistics of one second.
+
+A fault's *effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations
@@ -36,7 +41,7 @@ from raftchaos.proxy.stats.effects import Effects
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
-"""The response size at which no more traffic buckets are added, because the next one might not fit into the frame."""
+"""No more traffic buckets are added to a response of this size, because it could exceed the message size limit."""
 
 
 class DataPlane:
@@ -73,20 +78,20 @@ class DataPlane:
         Raises:
             UsageError: A different proxy has this name, or there are too many proxies.
         """
-        existing = self.proxies.get(spec.name)
-        if existing is not None:
+        existing_proxy = self.proxies.get(spec.name)
+        if existing_proxy is not None:
             sock.close()
-            if existing.spec != spec:
+            if existing_proxy.spec != spec:
                 raise UsageError(f"proxy {spec.name} already exists with different settings")
-            return format_address(*existing.sock.getsockname()[:2])
+            return format_address(*existing_proxy.sock.getsockname()[:2])
         if len(self.proxies) >= limits.MAX_PROXIES:
             sock.close()
             raise UsageError(f"the limit of {limits.MAX_PROXIES} proxies has been reached")
         shared_clusters = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
         try:
-            cluster = (
-                None if spec.cluster is None else next(shared_clusters, None) or await ClusterPortMap.load(spec.cluster)
-            )
+            cluster = None
+            if spec.cluster is not None:
+                cluster = next(shared_clusters, None) or await ClusterPortMap.load(spec.cluster)
         except UnsupportedFormat:
             sock.close()
             raise
@@ -99,7 +104,7 @@ class DataPlane:
         """Stop a proxy, its connections and its faults. Idempotent."""
         proxy = self.proxies.get(name)
         if proxy is not None:
-            # This comes first, so that connections that stay open lose their faults.
+            # Remove the faults first, so that they also end on the connections that stay open.
             self.fault_table.on_proxy_removed(name)
             del self.proxies[name]
             self.aggregator.remove_proxy(name)
@@ -132,21 +137,30 @@ class DataPlane:
         return self.fault_table.revert(*keys)
 
     def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
-        """Give an assignment of trials to the `explore` faults of a run, and return their combined trial report.
+        """Pass an assignment to the `explore` faults with this key prefix, and return their combined report.
 
-        `sent_at` is the time at which the main process sent the assignment.
+        This is part of the automatic search for faults that break a service. A *trial* is one request with a chosen set
+        of faults. An *assignment* lists the trials for the next few seconds, and a report holds their outcomes.
+
+        Args:
+            key_prefix: The part of the faults' keys before the proxy's name.
+            assignment: The new assignment, or None to keep the current one.
+            sent_at: The time at which the main process sent the assignment.
         """
         now = self.clock.boot()
         self.fault_table.expire(now)
         reports = []
-        for active in self.fault_table.faults_of_run(key_prefix):
-            if isinstance(active.fault, Explore):
-                reports.append(active.fault.exchange(assignment, now, sent_at))
-                self._apply_global_fault(active.spec.proxy, now)
+        for active_fault in self.fault_table.faults_of_run(key_prefix):
+            if isinstance(active_fault.fault, Explore):
+                reports.append(active_fault.fault.exchange(assignment, now, sent_at))
+                self._apply_global_fault(active_fault.spec.proxy, now)
         return merge_reports(reports)
 
     def _apply_global_fault(self, name: str, now: float) -> None:
-        """Update a proxy after an assignment. Its connections are updated only if its faults changed, which is rare."""
+        """Update a proxy after an assignment, which may have started or ended a fault that affects all its traffic.
+
+        Such a change is rare, and the proxy's connections are updated only if there is one.
+        """
         if self.proxies[name].injected_faults != self.fault_table.faults_on(name, now):
             self._on_faults_changed(name)
         elif name in self._pulse_timers:
@@ -162,13 +176,13 @@ class DataPlane:
         Return them with the number of buckets that were dropped since the last call.
         """
         buckets: list[bytes] = []
-        size = 0
-        while self.buckets and size < _MAX_BUCKET_BYTES_PER_RESPONSE:
+        total_bytes = 0
+        while self.buckets and total_bytes < _MAX_BUCKET_BYTES_PER_RESPONSE:
             buckets.append(self.buckets.popleft())
-            size += len(buckets[-1])
-        dropped = self.buckets_dropped
+            total_bytes += len(buckets[-1])
+        dropped_count = self.buckets_dropped
         self.buckets_dropped = 0
-        return buckets, dropped
+        return buckets, dropped_count
 
     def _close_bucket(self) -> None:
         """Close the traffic bucket if a wall-clock second has ended, and schedule the next call."""
@@ -207,12 +221,13 @@ class DataPlane:
     def _on_faults_changed(self, name: str) -> None:
         proxy = self.proxies.get(name)
         if proxy is not None:
-            now = self.clock.boot()  # Read the clock once, or a switch between two readings would be missed.
+            # Read the clock only once, so that no pulse can switch between two readings.
+            now = self.clock.boot()
             proxy.set_faults(self.fault_table.faults_on(name, now))
             self._schedule_pulse(name, now)
 
     def _schedule_pulse(self, name: str, now: float) -> None:
-        """Set the timer for the next switch of a proxy whose faults are up to date as of `now`."""
+        """Set the timer for the next time at which a proxy's faults switch on or off after `now`."""
         timer = self._pulse_timers.pop(name, None)
         if timer is not None:
             timer.cancel()

@@ -1,8 +1,10 @@
 """The two endpoints of a proxied connection: asyncio protocols for the client's socket and the service's socket.
 
-An endpoint forwards data directly to the opposite socket when the fast path accepts it, and reports everything else to
-its connection. It also applies backpressure: reading is paused while at least one *pause reason*, a bit in a mask, is
-set.
+An endpoint first offers its data to the *fast path*, a shortcut for small messages that no fault affects. If the fast
+path accepts the data, the endpoint writes it directly to the opposite socket. Everything else is reported to the
+connection.
+
+An endpoint also applies backpressure: reading is paused while at least one *pause reason*, a bit in a mask, is set.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ LINGER_RESET: Final = struct.pack("ii", 1, 0)
 
 
 class EndpointHandler(Protocol):
-    """The receiver of both endpoints' events. `direction` is the direction that comes from the endpoint."""
+    """The receiver of both endpoints' events. `direction` identifies the endpoint by the direction that it reads."""
 
     @property
     def is_ended(self) -> bool:
@@ -73,7 +75,14 @@ class SocketEndpoint(asyncio.Protocol):
         try_fast_path: Callable[[bytes, float], bool],
         now: Callable[[], float],
     ) -> None:
-        """`try_fast_path` takes data and its arrival time, and returns whether the data may be forwarded at once."""
+        """Create the endpoint of a socket.
+
+        Args:
+            handler: The receiver of the socket's events.
+            direction: The direction of the data that is read from the socket.
+            try_fast_path: Takes data and its arrival time, and returns whether the data may be forwarded at once.
+            now: Returns the current time.
+        """
         self._handler = handler
         self._direction = direction
         self._try_fast_path = try_fast_path
@@ -102,7 +111,7 @@ class SocketEndpoint(asyncio.Protocol):
         return tls.host if isinstance(tls, RejectionDetectingSSLObject) else None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it.
+        self.transport = cast(asyncio.Transport, transport)  # uvloop's transports are duck-typed.
         configure_socket(self.transport)
         self._handler.on_connected(self._direction)
 
@@ -116,7 +125,7 @@ class SocketEndpoint(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._handler.on_eof(self._direction)
-        # True keeps the socket half-open, which TLS cannot do.
+        # Returning True keeps the socket half-open, which TLS does not support.
         return self.transport is not None and is_raw_transport(self.transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -11,6 +11,9 @@ Before any other event, the fast path *catches up*: it replays everything that i
 so it ends up in the same state as if it had seen the data on arrival.
 
 `DelayFastPath` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`.
+
+The *engine* is the state machine of one connection, which parses its traffic and applies faults. A *toxic* is the state
+and behavior of one fault on one connection. A toxic's *shape function* decides when data is sent.
 """
 
 from __future__ import annotations
@@ -28,13 +31,13 @@ from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.stats.counters import ProxyCounters
 
 MAX_FAST_PATH_BYTES: Final = 16 * 1024
-"""Only reads below this size take a fast path. No toxic has a smaller buffer limit."""
+"""Only reads below this size take a fast path. Such a read fits into the buffer of every toxic."""
 
 MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 
 _PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
 _NOTHING_HELD: Final[TimedChunks] = []
-"""The marker for a message of which nothing is left to send. It is compared by identity."""
+"""The value that means that no part of a message is waiting to be sent. It is compared by identity."""
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -51,16 +54,16 @@ class DelayPathOwner(Protocol):
         ...
 
     def set_timer(self, at: float, callback: Callable[[float], None]) -> None:
-        """Call `callback` with the current time at `at` or slightly later. This replaces the previous timer."""
+        """Replace the timer with one for the time `at`. The callback receives the current time."""
         ...
 
 
 class DelayFastPath:
     """Delays one simple exchange at a time, or one small read of an opaque connection, without the engine.
 
-    It asks the toxic when to send the message, and holds the message until then. If anything else happens on the
-    connection, `hand_over` replays the exchange to the engine together with the toxic's decision, so that the toxic is
-    not asked twice.
+    This class asks the toxic when to send the message, and holds the message until then. If anything else happens on
+    the connection, `hand_over` replays the exchange to the engine together with the toxic's decision, so that the toxic
+    is not asked twice.
     """
 
     __slots__ = (
@@ -84,7 +87,7 @@ class DelayFastPath:
         self._owner = owner
         self._engine = engine
         self._stats = stats
-        # One object serves all exchanges, because toxics that act on bytes look only at its number.
+        # One object is reused for all exchanges, because toxics that act on bytes read only its number.
         self._exchange = Exchange(0, _PLACEHOLDER_HEAD)
         self._skipped_exchanges = 0  # The engine has not been informed of these completed exchanges.
         self._request = b""
@@ -146,10 +149,13 @@ class DelayFastPath:
         assert self.shapers is not None
         shape = self.shapers[direction]
         self._held_chunks = chunks = [(now, data)] if shape is None else shape(direction, exchange, now, data)
-        if len(chunks) != 1 or len(chunks[0][1]) != len(data):
-            self.hand_over()  # The toxic has split or shortened the message, which needs the engine's queues.
+        if len(chunks) != 1:
+            self.hand_over()  # The toxic has split or dropped the message, which needs the engine's queues.
             return
-        due_at = chunks[0][0]
+        due_at, shaped_data = chunks[0]
+        if len(shaped_data) != len(data):
+            self.hand_over()  # The toxic has shortened the message.
+            return
         if due_at <= now:
             self._release(now)
         else:
@@ -157,21 +163,21 @@ class DelayFastPath:
 
     def _release(self, now: float) -> None:
         """Send the held message, unless it was handed over to the engine."""
-        held = self._held_chunks
+        held_chunks = self._held_chunks
         self._held_chunks = _NOTHING_HELD
-        if not held:
+        if not held_chunks:
             return
         request = self._request
         response = self._response
         stats = self._stats
-        data = held[0][1]
+        _, data = held_chunks[0]
         self._owner.send(DOWNSTREAM if response else UPSTREAM, data)
         if self._is_opaque:
             self._engine.record_opaque_data(data, now if response else self._requested_at, is_response=bool(response))
         elif response:
             stats.requests += 1
             stats.current_second.record_request_line(
-                self._request_line, self._status, now - self._requested_at, touched=True
+                self._request_line, self._status, now - self._requested_at, is_affected=True
             )
             self._skipped_exchanges += 1
             self._exchange.number += 1
@@ -182,10 +188,10 @@ class DelayFastPath:
         self._request = self._response = b""
 
     def hand_over(self) -> None:
-        """Replay unseen data to the engine, which then handles all data until the next simple request."""
+        """Replay the current exchange to the engine, which then handles all data until the next simple request."""
         request = self._request
         response = self._response
-        held = self._held_chunks
+        held_chunks = self._held_chunks
         stats = self._stats
         self._request = self._response = b""
         self._held_chunks = _NOTHING_HELD
@@ -194,10 +200,10 @@ class DelayFastPath:
         self._skipped_exchanges = 0
         if request:
             stats.bytes_up += len(request)
-            self._replay(UPSTREAM, request, self._requested_at, _NOTHING_HELD if response else held)
+            self._replay(UPSTREAM, request, self._requested_at, _NOTHING_HELD if response else held_chunks)
         if response:
             stats.bytes_down += len(response)
-            self._replay(DOWNSTREAM, response, self._responded_at, held)
+            self._replay(DOWNSTREAM, response, self._responded_at, held_chunks)
 
     def _replay(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> None:
         if chunks is not _NOTHING_HELD:
@@ -263,7 +269,7 @@ class FastPath:
         self._owner = owner
         self._engine = engine
         self._batch = batch
-        self._pending_request: bytes | None = None  # It was forwarded, and its response has not arrived.
+        self._pending_request: bytes | None = None  # A forwarded request whose response has not arrived.
         self._requested_at = 0.0
         self._opaque_timer: OpaqueExchangeTimer | None = None
         self.stats = stats
@@ -277,7 +283,7 @@ class FastPath:
         """Whether the bytes of the connection are no longer parsed."""
 
     def try_request(self, data: bytes, now: float) -> bool:
-        """Record client data and return True to have it forwarded, or False if the engine must see it."""
+        """Record client data and return True if the caller may forward it. Return False if the engine must see it."""
         if len(data) >= MAX_FAST_PATH_BYTES:
             return False
         if self.is_idle and self._pending_request is None:
@@ -291,7 +297,7 @@ class FastPath:
         return self.is_opaque
 
     def try_response(self, data: bytes, now: float) -> bool:
-        """Record service data and return True to have it forwarded, or False if the engine must see it."""
+        """Record service data and return True if the caller may forward it. Return False if the engine must see it."""
         if len(data) >= MAX_FAST_PATH_BYTES:
             return False
         request = self._pending_request
@@ -324,11 +330,11 @@ class FastPath:
         self.is_opaque = False
 
     def refresh(self) -> None:
-        """Ask the engine, which must be up to date, whether the next data may take the fast path."""
+        """Ask the engine whether the next data may take the fast path. The engine must have seen all earlier data."""
         self.is_idle, self.is_opaque, self._opaque_timer = self._engine.fast_path_state()
 
     def replay(self, *reads: tuple[int, bytes, float]) -> None:
-        """Show already forwarded reads to the engine. Each is a direction, the data and its arrival time."""
+        """Pass reads that were already forwarded to the engine. Each is a direction, the data and its arrival time."""
         self._engine.skip_exchanges(self.skipped_exchanges)
         self.skipped_exchanges = 0
         try:

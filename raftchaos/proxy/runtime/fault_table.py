@@ -4,8 +4,10 @@ Each fault has a unique *key* and depends on one of two *leases*, which are dead
 extending. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
 changes the table and takes `now` checks the leases first.
 
-A fault with a *pulse* stays in the table while its `PulseSchedule` switches it on and off. The table has no clock:
-callers pass the time in CLOCK_BOOTTIME seconds.
+A fault's *effect* is a set of named counters that report what it has done. A *pulse* switches a fault on and off
+repeatedly; the fault stays in the table while it is off.
+
+The table has no clock: callers pass the time in CLOCK_BOOTTIME seconds.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ from raftchaos.proxy.stats.effects import Effects, merge_effects
 
 _MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
 
-_MAX_ENDED_KEYS: Final = 10_000  # A late request cannot inject one of these ended faults again.
+# The keys of ended faults are kept so that a late request cannot revive them.
+_MAX_ENDED_KEYS: Final = 10_000
 
 _REPLACED_KEY: Final = ""
 """The temporary key of a fault that is being replaced, while its successor starts."""
@@ -33,7 +36,7 @@ _REPLACED_KEY: Final = ""
 
 @dataclass(frozen=True, slots=True)
 class PulseSchedule:
-    """A cycle of `active` seconds on and `dormant` seconds off, from `starts_at` (CLOCK_BOOTTIME seconds)."""
+    """A repeating cycle of an on phase and an off phase, which begins at `starts_at` (CLOCK_BOOTTIME seconds)."""
 
     starts_at: float
     active: float
@@ -41,22 +44,25 @@ class PulseSchedule:
 
     def is_on(self, now: float) -> bool:
         """Return whether the pulse is on at this time. The moment of a switch belongs to the new state."""
-        return now >= self.starts_at and self._current_cycle(now)[1] < self.active
+        if now < self.starts_at:
+            return False
+        _, elapsed_seconds = self._current_cycle(now)
+        return elapsed_seconds < self.active
 
     def next_switch_at(self, now: float) -> float:
         """Return the time of the next switch, which is always later than `now`."""
         if now < self.starts_at:
             return self.starts_at
-        cycle_start, elapsed = self._current_cycle(now)
-        if elapsed < self.active:
+        cycle_start, elapsed_seconds = self._current_cycle(now)
+        if elapsed_seconds < self.active:
             return max(cycle_start + self.active, now + _MIN_SWITCH_DELAY_SECONDS)
         return max(cycle_start + self.active + self.dormant, now + _MIN_SWITCH_DELAY_SECONDS)
 
     def _current_cycle(self, now: float) -> tuple[float, float]:
         """Return the start of the current cycle, and the seconds that have elapsed since."""
-        period = self.active + self.dormant
-        elapsed = (now - self.starts_at) % period
-        return now - elapsed, elapsed
+        period_seconds = self.active + self.dormant
+        elapsed_seconds = (now - self.starts_at) % period_seconds
+        return now - elapsed_seconds, elapsed_seconds
 
 
 def pulse_schedule(pulse: Pulse | None, injected_at: float) -> PulseSchedule | None:
@@ -105,7 +111,7 @@ class FaultTable:
         self._active: dict[str, ActiveFault] = {}
         self._ended_keys: dict[str, None] = {}  # This is an ordered set, oldest first.
         self._ended_effects: dict[str, Effects] = {}  # The oldest entry comes first.
-        self._lease_ends = dict.fromkeys(LEASES, 0.0)  # A lease that was never granted ends at 0.
+        self._lease_ends = dict.fromkeys(LEASES, 0.0)  # A lease that has never been set ends at 0.
         self.next_expiry = math.inf
         """The earliest end of a lease on which an active fault depends."""
 
@@ -113,19 +119,19 @@ class FaultTable:
 
     def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
         """Return the faults that are switched on at a proxy, sorted by `order` and then by time of injection."""
-        faults = [active.fault for active in self._active.values() if active.spec.proxy == proxy and active.is_on(now)]
+        faults = [entry.fault for entry in self._active.values() if entry.spec.proxy == proxy and entry.is_on(now)]
         return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.active_parts(now)]
 
     def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
-        """Return the active faults whose keys are `<key_prefix>@<proxy>`."""
-        return [active for key, active in self._active.items() if key == f"{key_prefix}@{active.spec.proxy}"]
+        """Return the active faults whose keys are `<key_prefix>@<proxy>`. They belong to one step of an experiment."""
+        return [entry for key, entry in self._active.items() if key == f"{key_prefix}@{entry.spec.proxy}"]
 
     def next_switches(self, now: float) -> dict[str, float]:
-        """Return, by proxy, the next time at which a pulse switches or a global fault of an exploration ends."""
+        """Return, by proxy, the next time at which a pulse or a part of a composite fault switches on or off."""
         switch_times: dict[str, float] = {}
-        for active in self._active.values():
-            proxy = active.spec.proxy
-            switch_at = (active.schedule or active.fault).next_switch_at(now)
+        for entry in self._active.values():
+            proxy = entry.spec.proxy
+            switch_at = (entry.schedule or entry.fault).next_switch_at(now)
             if switch_at != math.inf:
                 switch_times[proxy] = min(switch_at, switch_times.get(proxy, switch_at))
         return switch_times
@@ -136,7 +142,7 @@ class FaultTable:
 
     def types_and_proxies(self) -> dict[str, tuple[str, str]]:
         """Return the type and the proxy of each fault by key, including pulses that are currently off."""
-        return {key: (active.spec.fault, active.spec.proxy) for key, active in self._active.items()}
+        return {key: (entry.spec.fault, entry.spec.proxy) for key, entry in self._active.items()}
 
     def effects(self) -> dict[str, Effects]:
         """Return the effects of all active and ended faults, by key."""
@@ -144,21 +150,21 @@ class FaultTable:
 
     def effect(self, key: str) -> Effects:
         """Return the effect of one fault, which is empty if the key is unknown."""
-        active = self._active.get(key)
-        return merge_effects([self._ended_effects.get(key, {}), active.fault.effect.report() if active else {}])
+        entry = self._active.get(key)
+        return merge_effects([self._ended_effects.get(key, {}), entry.fault.effect.report() if entry else {}])
 
     # ---- Leases
 
     @property
     def lease_end(self) -> float:
-        """The end of the node's lease, or 0 if none was granted yet."""
+        """The end of the lease `NODE_LEASE`, or 0 if it has never been set."""
         return self._lease_ends[NODE_LEASE]
 
     def expire(self, now: float) -> bool:
         """End the faults whose lease has expired, and return whether there were any."""
         if now < self.next_expiry:
             return False
-        self._end([key for key, active in self._active.items() if self._lease_ends[active.spec.lease] <= now])
+        self._end([key for key, entry in self._active.items() if self._lease_ends[entry.spec.lease] <= now])
         return True
 
     def extend_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
@@ -190,7 +196,7 @@ class FaultTable:
         keys = {spec.key for spec in specs}
         self.expire(now)
         self._end([key for key in self._active if key not in keys])
-        refused: dict[str, str] = {}
+        refusal_reasons: dict[str, str] = {}
         proxy_names = set(proxies)
         for spec in specs:
             try:
@@ -198,8 +204,8 @@ class FaultTable:
                 self.extend_lease(spec.lease_end, now, spec.lease)
                 self._begin(spec, proxy_names, now)
             except FaultRefused as error:
-                refused[spec.key] = str(error)
-        return refused
+                refusal_reasons[spec.key] = str(error)
+        return refusal_reasons
 
     def revert(self, *keys: str) -> dict[str, Effects]:
         """End faults permanently, so that a late request cannot inject them again. Return their effects."""
@@ -214,18 +220,18 @@ class FaultTable:
 
     def on_proxy_removed(self, proxy: str) -> None:
         """End the faults of a removed proxy."""
-        self._end([key for key, active in self._active.items() if active.spec.proxy == proxy], permanently=False)
+        self._end([key for key, entry in self._active.items() if entry.spec.proxy == proxy], permanently=False)
 
     # ---- Internals
 
     def _check_lease(self, spec: FaultSpec, now: float) -> None:
         if spec.lease_end <= now:
-            raise FaultRefused(f"{spec.key}: its lease ended {now - spec.lease_end:.3f} s ago")
+            raise FaultRefused(f"cannot inject {spec.key}: its lease ended {now - spec.lease_end:.3f} s ago")
 
     def _begin(self, spec: FaultSpec, proxies: set[str], now: float) -> None:
         key = spec.key
-        previous = self._active.get(key)
-        if previous is not None and previous.spec.is_same_fault(spec):
+        previous_entry = self._active.get(key)
+        if previous_entry is not None and previous_entry.spec.is_same_fault(spec):
             return
         if spec.key in self._ended_keys:
             raise FaultRefused(f"{spec.key} has already ended and cannot be injected again")
@@ -243,34 +249,34 @@ class FaultTable:
         fault.effect.delays = self._delays
         fault.exempt_probes = spec.exempt_probes
         # The old fault ends after the new one has started, so that the new one receives the queued data.
-        if previous is not None:
-            previous.fault.on_replaced()
+        if previous_entry is not None:
+            previous_entry.fault.on_replaced()
             self._active[_REPLACED_KEY] = self._active.pop(key)
         self._active[key] = ActiveFault(spec, fault, pulse_schedule(fault.pulse, spec.first_injected_at or now))
         self._update_next_expiry()
         try:
             self._on_change(spec.proxy)
         finally:
-            if previous is not None:
+            if previous_entry is not None:
                 self._end([_REPLACED_KEY], permanently=False)
 
     def _end(self, keys: Collection[str], *, permanently: bool = True) -> None:
-        ended = [self._active.pop(key) for key in keys]
+        ended_entries = [self._active.pop(key) for key in keys]
         self._update_next_expiry()
-        for proxy in sorted({active.spec.proxy for active in ended}):
-            # This precedes reading the effects, so that data released now still counts.
+        for proxy in sorted({entry.spec.proxy for entry in ended_entries}):
+            # Notify the proxy before reading the effects, so that they include the data that is released now.
             self._on_change(proxy)
-        for active in ended:
-            key = active.spec.key
-            self._ended_effects[key] = merge_effects([self._ended_effects.pop(key, {}), active.fault.effect.report()])
+        for entry in ended_entries:
+            key = entry.spec.key
+            self._ended_effects[key] = merge_effects([self._ended_effects.pop(key, {}), entry.fault.effect.report()])
             if permanently:
                 self._mark_ended(key)
         while len(self._ended_effects) > limits.MAX_RETAINED_EFFECTS:
             del self._ended_effects[next(iter(self._ended_effects))]
 
     def _update_next_expiry(self) -> None:
-        ends = {self._lease_ends[active.spec.lease] for active in self._active.values()}
-        self.next_expiry = min(ends, default=math.inf)
+        lease_ends = {self._lease_ends[entry.spec.lease] for entry in self._active.values()}
+        self.next_expiry = min(lease_ends, default=math.inf)
 
     def _mark_ended(self, key: str) -> None:
         self._ended_keys.pop(key, None)

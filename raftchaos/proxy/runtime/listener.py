@@ -29,7 +29,8 @@ _ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, er
 _LISTEN_RETRY_SECONDS: Final = 0.5
 """The pause before listening again, after another process took the port or file descriptors ran out."""
 
-_ARRIVAL_HISTORY_SECONDS: Final = 10  # The average covers services that get only one client every few seconds.
+# This is long enough for services that get a client only every few seconds.
+_ARRIVAL_HISTORY_SECONDS: Final = 10
 _SNMP_PATH: Final = Path("/proc/net/snmp")
 _ROUNDING_TOLERANCE: Final = 1e-9  # Fractions that add up to a whole client must count as one.
 
@@ -102,8 +103,8 @@ class ProxyListener:
             self._sock.listen(limits.PROXY_BACKLOG)
             self._servers.append(_PendingConnectionWatcher(self._sock, self._on_pending))
             return
-        # The loop closes the sockets that it is given, so it gets duplicates. The original must stay open for the next
-        # main process.
+        # The loop closes the sockets that it is given, so it gets duplicates. The original socket must stay open, so
+        # that it can be handed over when raftchaos' main process restarts.
         loop = asyncio.get_running_loop()
         options = _tls_options(self._tls)
         try:
@@ -171,18 +172,20 @@ class ProxyListener:
         sockets: list[socket.socket] = []
         while len(sockets) < limits.PROXY_BACKLOG:
             try:
-                accepted, _ = self._sock.accept()
-            except OSError as error:  # Usually none is left, but a client that cannot be accepted counts too.
-                return len(sockets) + (error.errno in _ERRNOS_WITH_CLIENT), sockets
-            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
-            sockets.append(accepted)
+                accepted_socket, _ = self._sock.accept()
+            except OSError as error:
+                # Usually this means that no client is waiting. A client that could not be accepted counts as arrived.
+                unaccepted_count = 1 if error.errno in _ERRNOS_WITH_CLIENT else 0
+                return len(sockets) + unaccepted_count, sockets
+            accepted_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+            sockets.append(accepted_socket)
         return len(sockets), sockets
 
     def accept_pending(self, handle: Callable[[socket.socket, str], Coroutine[None, None, object]]) -> None:
         """Accept the waiting connections, and run `handle` in a task for each, with the client's IP address."""
         for _ in range(limits.PROXY_BACKLOG):
             try:
-                accepted, address = self._sock.accept()
+                accepted_socket, address = self._sock.accept()
             except BlockingIOError:
                 return
             except OSError as error:
@@ -190,14 +193,14 @@ class ProxyListener:
                     self._close_servers()
                     self._reopen_task = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY_SECONDS))
                 return
-            accepted.setblocking(False)
-            task = asyncio.get_running_loop().create_task(handle(accepted, address[0]))
+            accepted_socket.setblocking(False)
+            task = asyncio.get_running_loop().create_task(handle(accepted_socket, address[0]))
             self._handshake_tasks.add(task)
             task.add_done_callback(self._handshake_tasks.discard)
 
     async def admit(
         self,
-        accepted: socket.socket,
+        accepted_socket: socket.socket,
         override: HandshakeOverride,
         protocol_factory: Callable[[], asyncio.Protocol] | None = None,
     ) -> bool:
@@ -205,17 +208,17 @@ class ProxyListener:
 
         Return False if the client disconnects during the handshake, for example because it rejects the certificate.
         """
-        delay, override_tls = override
+        delay_seconds, override_tls = override
         tls = override_tls or self._tls
-        if delay:
+        if delay_seconds:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._delays_ended.wait(), delay)
+                await asyncio.wait_for(self._delays_ended.wait(), delay_seconds)
         if tls is not None:
             tls.refresh()
         try:
             loop = asyncio.get_running_loop()
             await loop.connect_accepted_socket(
-                protocol_factory or self._protocol_factory, accepted, **_tls_options(tls)
+                protocol_factory or self._protocol_factory, accepted_socket, **_tls_options(tls)
             )
         except OSError:
             return False
@@ -224,8 +227,8 @@ class ProxyListener:
     def _stop_listening(self) -> None:
         self._close_servers()
         self._set_reuse_address(False)
-        # Linux refuses to shut down a socket that does not listen, but remembers the attempt: every connection that the
-        # socket accepts later would be shut down from the start.
+        # Linux rejects shutdown(2) on a socket that is not listening, but records the attempt anyway. Every connection
+        # that the socket accepted later would then be shut down from the start.
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             self._sock.shutdown(socket.SHUT_RDWR)
 
@@ -237,8 +240,8 @@ class ProxyListener:
     def _set_reuse_address(self, enabled: bool) -> None:
         """Set SO_REUSEADDR (see socket(7)).
 
-        It must be off while the socket is not listening, or any server could take the port. It must be on to listen
-        again, or the open connections on the port would make listen(2) fail.
+        The option must be off while the socket is not listening, or another server could take the port. It must be on
+        before listening again, or the open connections on the port would make listen(2) fail.
         """
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, enabled)
 
@@ -267,10 +270,10 @@ class TcpResetCounter:
         self._accounted += count
 
     def take_new(self) -> int:
-        """Return the number of other resets since the last call."""
-        previous = self._accounted
+        """Return the number of resets since the last call, apart from those passed to `exclude`."""
+        previous_count = self._accounted
         self._accounted = _read_resets_sent()
-        return max(0, self._accounted - previous)
+        return max(0, self._accounted - previous_count)
 
 
 def _read_resets_sent() -> int:
@@ -304,8 +307,8 @@ class RefusalEstimator:
         """
         if not self._recent_arrivals:
             return 0
-        expected = max(self._recent_arrivals[-1], sum(self._recent_arrivals) / len(self._recent_arrivals))
-        self._fractional_clients += max(0.0, expected - arrivals)
-        refused = int(self._fractional_clients + _ROUNDING_TOLERANCE)
-        self._fractional_clients -= refused
-        return min(refused, resets)
+        expected_arrivals = max(self._recent_arrivals[-1], sum(self._recent_arrivals) / len(self._recent_arrivals))
+        self._fractional_clients += max(0.0, expected_arrivals - arrivals)
+        refused_count = int(self._fractional_clients + _ROUNDING_TOLERANCE)
+        self._fractional_clients -= refused_count
+        return min(refused_count, resets)

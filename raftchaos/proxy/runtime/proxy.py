@@ -1,10 +1,16 @@
 """A proxy with its listener, its open connections, and the faults that apply to them.
 
-Most faults act through the engine of each connection. The proxy itself implements those that act earlier:
-`connection_refused` closes the port, and `tls_handshake` delays handshakes or presents a bad certificate.
+Most faults act through the *engine*, the state machine of each connection. The proxy itself implements the faults that
+act before a connection is established: `connection_refused` closes the port, and `tls_handshake` delays handshakes or
+presents a bad certificate. A fault's *effect* is a set of named counters that report what it has done. Faults are
+reverted when their *lease* expires, a deadline that the main process keeps extending.
 
-A proxy that terminates TLS may also read the ClientHello first. It uses the server name to choose among the proxies for
-a pod's outbound calls, and it *passes through*, without decryption, the clients that pin the service's certificate.
+A proxy that terminates TLS may read the ClientHello before the handshake, for two purposes. If several proxies share a
+port for a pod's outbound calls, the server name selects one of them. And clients that pin the service's certificate are
+*passed through*, which means relayed without decryption.
+
+A *transparent* proxy receives traffic that is redirected to it, and connects to each client's original destination. A
+*spare port* is a proxy that is reserved for a server that a Redis or Kafka cluster may announce.
 """
 
 from __future__ import annotations
@@ -86,10 +92,11 @@ class ProxyServer:
         self.sock = sock
         self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
         host, port, https = parse_service(spec.upstream)
-        self._service_address = host, port
+        self._service_host = host
+        self._service_port = port
         self.upstream = None if spec.is_transparent else (host, port)
         """The address to connect to, or None if the proxy is transparent or is a spare port without a server."""
-        # A spare port of a cluster has a number. Its upstream is announced by a server, and so must be checked.
+        # Only a spare port has a server number. Its upstream address comes from a server, and so must be checked.
         self._check_addresses: AddressCheck | None = (
             partial(cluster.check_addresses, host) if cluster and spec.server_number else None
         )
@@ -106,7 +113,7 @@ class ProxyServer:
         self.splices = shared.splices
         self.exchange_batch = shared.exchange_batch
         self._shared = shared
-        # The connections are ordered oldest first. The value says whether one was open at the last `poll_second`.
+        # The connections, oldest first, each with whether it was already open at the last `poll_second`.
         self._connections: dict[ProxyConnection, bool] = {}
         self.long_lived_connections = 0
         """The number of connections that were open for the entire last second. Most belong to connection pools."""
@@ -189,7 +196,7 @@ class ProxyServer:
         for connection in list(self._connections):
             try:
                 connection.set_faults(faults, now)
-            except Exception:  # A bug on one connection must not keep the change from the others.
+            except Exception:  # A bug on one connection must not prevent the update of the others.
                 log.exception("closing a connection after an error while changing its faults")
                 connection.abort()
 
@@ -213,7 +220,7 @@ class ProxyServer:
         self.stats.certificate_rejections += 1
         # The parts of a composite fault share their counters.
         for effect in {fault.effect for fault in self.faults}:
-            effect.add("distrusted")
+            effect.add("distrusted")  # This counter holds the number of certificate rejections.
 
     def _handshake_override(self, fault: TlsHandshake) -> HandshakeOverride:
         """Return the delay or the bad certificate that a fault applies to the clients that it selects."""
@@ -232,9 +239,9 @@ class ProxyServer:
         self.check_lease(self.now())
         self._listener.accept_pending(self._route_by_server_name if self._reads_client_hello else self._admit)
 
-    async def _route_by_server_name(self, accepted: socket.socket, address: str) -> None:
+    async def _route_by_server_name(self, accepted_socket: socket.socket, address: str) -> None:
         """Read the ClientHello, and hand the connection to the proxy of the service that it names."""
-        hello = await peek_client_hello(accepted)
+        hello = await peek_client_hello(accepted_socket)
         candidates = [self]
         if self.spec.pod_port_group:
             candidates = [
@@ -242,16 +249,21 @@ class ProxyServer:
                 for proxy in self._shared.proxies.values()
                 if proxy.spec.pod_port_group == self.spec.pod_port_group
             ]
-        if target := next((proxy for proxy in candidates if proxy._service_address[0].lower() == hello.host), None):
-            await target._admit(accepted, address, (address, hello.fingerprint) if target._pinning_detector else None)
+        target = next((proxy for proxy in candidates if proxy._service_host.lower() == hello.host), None)
+        if target is not None:
+            await target._admit(
+                accepted_socket, address, (address, hello.fingerprint) if target._pinning_detector else None
+            )
         elif self.spec.pod_port_group:
             for fault in self.faults:
                 fault.effect.add("unmatched")
-            self._pass_through(accepted)
-        else:  # The client uses a name for the proxy, so it cannot expect the service's certificate.
-            await self._admit(accepted, address)
+            self._pass_through(accepted_socket)
+        else:  # The client did not name the service, so it cannot be pinning the service's certificate.
+            await self._admit(accepted_socket, address)
 
-    async def _admit(self, accepted: socket.socket, address: str, fingerprint: TlsClientKey | None = None) -> None:
+    async def _admit(
+        self, accepted_socket: socket.socket, address: str, fingerprint: TlsClientKey | None = None
+    ) -> None:
         """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
         # A bad certificate is shown to all clients, including those that pin.
         shows_bad_certificate = any(tls for _, tls in self._handshake_overrides.values())
@@ -263,31 +275,31 @@ class ProxyServer:
         ):
             self.stats.passed_through += 1
             self._count_passthrough(self.faults, 1)
-            if task := self._pass_through(accepted):
+            if task := self._pass_through(accepted_socket):
                 self._passthrough_tasks.add(task)
                 task.add_done_callback(self._passthrough_tasks.discard)
         elif override := next(
             (override for fault, override in self._handshake_overrides.items() if fault.selects_client(address)), None
         ):
             # A client that leaves now does so because of the fault, which says nothing about pinning.
-            await self._listener.admit(accepted, override)
+            await self._listener.admit(accepted_socket, override)
         elif (
-            not await self._listener.admit(accepted, (0.0, None), partial(self._create_protocol, fingerprint))
+            not await self._listener.admit(accepted_socket, (0.0, None), partial(self._create_protocol, fingerprint))
             and fingerprint
         ):
             self._record_certificate_trust(fingerprint, trusts=False)
 
-    def _pass_through(self, accepted: socket.socket) -> asyncio.Task[None] | None:
-        to_original_destination = partial(open_original_destination, accepted, self._service_address[1], outgoing=True)
+    def _pass_through(self, accepted_socket: socket.socket) -> asyncio.Task[None] | None:
+        to_original_destination = partial(open_original_destination, accepted_socket, self._service_port, outgoing=True)
         return self._shared.passthrough.relay(
-            accepted, partial(open_socket, *self.upstream) if self.upstream else to_original_destination
+            accepted_socket, partial(open_socket, *self.upstream) if self.upstream else to_original_destination
         )
 
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
-        """Record whether a departed client trusted the proxy's certificate.
+        """Record whether a client that has disconnected trusted the proxy's certificate.
 
-        Pools also close connections that they never used. An unused connection does not count as a rejection if the
-        same client is using another one.
+        Closing a connection without using it suggests a rejection. However, connection pools do that too, so it does
+        not count if the same client has sent data on another open connection.
         """
         if self._pinning_detector is None:
             return
@@ -300,6 +312,7 @@ class ProxyServer:
             self._count_passthrough(self.faults, 1)
 
     def _count_passthrough(self, faults: list[TrafficFault], connections: int) -> None:
+        """Count connections that the faults cannot affect because they are passed through."""
         if connections:
             for fault in faults:
                 fault.effect.add("unread_pinned", connections)
@@ -308,7 +321,7 @@ class ProxyServer:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses_all]
 
     def _refuse_waiting_clients(self) -> None:
-        """Reset and count the clients that are waiting, which then allows the port to close."""
+        """Reset and count the waiting clients. After the first reset, the port may be closed."""
         self.check_lease(self.now())
         refusing_faults = self._refusing_faults()
         count, refused_sockets = self._listener.accept_for_reset() if refusing_faults else (0, [])
@@ -319,7 +332,7 @@ class ProxyServer:
             for fault in refusing_faults:
                 fault.record_resets(count)
             self._update_listener()
-        for sock in refused_sockets:  # This comes last, so that a client that retries finds the port closed.
+        for sock in refused_sockets:  # Close these last, so that a client that retries finds the port closed.
             sock.close()
 
     def _record_unserved(self, count: int) -> None:
@@ -355,7 +368,11 @@ class ProxyServer:
         requests, connections, bytes_from_clients = (
             total - previous for total, previous in zip(self._previous_arrival_totals, previous_totals, strict=True)
         )
-        return None if self._is_port_closed else (requests, connections or min(bytes_from_clients, 1))
+        if self._is_port_closed:
+            return None
+        if connections == 0 and bytes_from_clients > 0:
+            connections = 1
+        return requests, connections
 
     def report(self) -> ProxyStatistics:
         """Return a snapshot of the counters."""
@@ -388,11 +405,10 @@ class ProxyServer:
         open_upstream = partial(self._open_upstream, endpoint.opposite)
         protocol_factory = partial(self._upstream_protocol, endpoint)
         try:
-            await (
-                open_upstream(protocol_factory, None)
-                if self.tls is None
-                else connect_with_alpn(open_upstream, self.tls, protocol, protocol_factory)
-            )
+            if self.tls is None:
+                await open_upstream(protocol_factory, None)
+            else:
+                await connect_with_alpn(open_upstream, self.tls, protocol, protocol_factory)
         except (OSError, TimeoutError, RaftchaosError) as error:
             self.stats.upstream_errors += 1
             if self.tls is not None and str(error) != self._last_connect_error:  # Log it once, not for every client.

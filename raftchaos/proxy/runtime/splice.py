@@ -2,10 +2,11 @@
 
 The kernel moves the data from one socket through a pipe to the other, without copying it into this process. That halves
 the CPU time of large transfers, but is slower for small messages. `ConnectionSplicer` therefore starts a splice only
-after a large read, and only for bytes that the engine does not need to inspect. At an error, an end of the stream or a
-run of small reads, the normal transport takes over again.
+after a large read, and only for bytes that the connection's parser (its *engine*) does not need to inspect. After an
+error, the end of the stream or a series of small reads, the normal transport takes over again.
 
-`Splice` moves the data of one direction, and `SplicePoller` watches the sockets of all splices.
+`Splice` moves the data of one direction, and `SplicePoller` watches the sockets of all splices. Directions are numbered
+0 and 1, so `1 - direction` is the opposite direction.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from raftchaos.proxy.runtime.endpoints import SocketEndpoint, is_raw_transport
 from raftchaos.proxy.stats.counters import ProxyCounters
 
 _PIPE_BYTES: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
-_MAX_SPLICES: Final = 64  # Their pipes use half of the kernel's allowance for one user.
+_MAX_SPLICES: Final = 64  # This many pipes use half of the pipe memory that the kernel allows one user.
 
 _SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _SMALL_READ_BYTES = limits.SPLICE_TRIGGER_BYTES // 8
@@ -139,12 +140,12 @@ class Splice:
     def end(self) -> bytes:
         """End the splice, and return the data that was read from the source but not yet written to the sink."""
         for fd in (self._source, self._sink):
-            # Unwatch first: epoll reports a closed descriptor while its socket exists.
+            # Unwatch before closing: epoll keeps reporting a closed descriptor while its socket is still open.
             self._poller.unwatch(fd)
-        unwritten = os.read(self._pipe_read_fd, self._bytes_in_pipe) if self._bytes_in_pipe else b""
+        unwritten_data = os.read(self._pipe_read_fd, self._bytes_in_pipe) if self._bytes_in_pipe else b""
         for fd in (self._pipe_read_fd, self._pipe_write_fd, self._source, self._sink):
             os.close(fd)
-        return unwritten
+        return unwritten_data
 
     def _on_readable(self) -> None:
         owner = self._owner
@@ -200,7 +201,7 @@ class ConnectionSplicer:
         engine: Engine,
         stats: ProxyCounters,
     ) -> None:
-        """`endpoints` is indexed by the direction that comes from each endpoint."""
+        """Create the splicer. The index into `endpoints` is the direction that is read from the endpoint."""
         self._splices = splices
         self._endpoints = endpoints
         self._engine = engine
@@ -245,13 +246,13 @@ class ConnectionSplicer:
         splice = self._active_splices.pop(direction, None)
         if splice is None:
             return
-        unwritten = splice.end()
+        unwritten_data = splice.end()
         sink = self._endpoints[1 - direction].transport
-        if unwritten and sink is not None and not sink.is_closing():
-            sink.write(unwritten)
+        if unwritten_data and sink is not None and not sink.is_closing():
+            sink.write(unwritten_data)
         if (
             broken_direction is not None
             and (broken_transport := self._endpoints[broken_direction].transport) is not None
         ):
-            broken_transport.abort()  # The splice consumed the error, which a socket reports only once.
+            broken_transport.abort()  # A socket reports an error only once, so the transport would miss it.
         self._endpoints[direction].resume(_PAUSED_WHILE_SPLICED)

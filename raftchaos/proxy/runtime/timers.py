@@ -15,8 +15,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-_COMPACTION_THRESHOLD: Final = 1_000  # Beyond this, the heap is compacted once half of it is canceled.
-_MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # A busy process then handles many timers in one wake-up.
+_COMPACTION_THRESHOLD: Final = 1_000  # Canceled timers are purged when they exceed this and half of the heap.
+_MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # This lets a busy process handle many timers in one wake-up.
 
 log = logging.getLogger("raftchaos.proxy")
 _CLOCK_BOOTTIME = 7
@@ -67,7 +67,10 @@ class TimerHeap:
         self._loop.add_reader(self._fd, self._fire)
 
     def call_at(self, at: float, callback: Callable[[float], None]) -> ScheduledTimer:
-        """Call `callback` with the current time at `at` or slightly later. Return a handle for `cancel`."""
+        """Schedule `callback` for the time `at`, and return a handle for `cancel`.
+
+        The callback may run slightly later, and receives the current time.
+        """
         timer = ScheduledTimer(at, callback)
         heapq.heappush(self._heap, (at, next(self._sequence), timer))
         if at < self._armed_at and self._earliest_fire_at < self._armed_at:
@@ -81,7 +84,11 @@ class TimerHeap:
         timer.callback = None
         self._canceled_count += 1
         if self._canceled_count > _COMPACTION_THRESHOLD and self._canceled_count > len(self._heap) // 2:
-            self._heap = [entry for entry in self._heap if entry[2].callback is not None]
+            self._heap = [
+                (at, sequence_number, queued_timer)
+                for at, sequence_number, queued_timer in self._heap
+                if queued_timer.callback is not None
+            ]
             heapq.heapify(self._heap)
             self._canceled_count = 0
 
@@ -92,7 +99,7 @@ class TimerHeap:
         self._heap.clear()
 
     def _arm(self, at: float) -> None:
-        """Set the timerfd. This also clears its expired state, so it never has to be read."""
+        """Set the timerfd. This also clears its expired state, so the descriptor never has to be read."""
         self._armed_at = at = max(at, self._earliest_fire_at)
         seconds, fraction = (0.0, 0.0) if at == _NEVER else divmod(at, 1)
         self._spec.seconds = int(seconds)
@@ -105,8 +112,9 @@ class TimerHeap:
         self._armed_at = 0.0
         self._earliest_fire_at = now + _MIN_FIRE_INTERVAL_SECONDS
         due_timers: list[ScheduledTimer] = []
-        while self._heap and self._heap[0][0] <= now:
-            due_timers.append(heapq.heappop(self._heap)[2])
+        while self._heap and self._heap[0][0] <= now:  # Each heap entry starts with its due time.
+            _, _, timer = heapq.heappop(self._heap)
+            due_timers.append(timer)
         for timer in due_timers:
             callback = timer.callback
             timer.callback = None

@@ -1,7 +1,8 @@
 """Opens connections to the upstream service.
 
 A normal proxy resolves the service's name and tries its addresses as a direct client would (Happy Eyeballs, RFC 8305).
-A transparent proxy in a pod connects to the client's original destination, from the pod's network namespace.
+A *transparent* proxy receives a pod's traffic through a redirect rule. It connects to the client's original
+destination, from the pod's network namespace.
 """
 
 from __future__ import annotations
@@ -91,7 +92,8 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
         TimeoutError: Connecting took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
     destination = _destination_before_nat(client) if outgoing else client.getsockname()
-    if destination[1] != port:  # The proxy would connect to itself in an endless loop.
+    _, destination_port, *_ = destination
+    if destination_port != port:  # The proxy would connect to itself in an endless loop.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
     sock = _socket_in_namespace_of(client)
     try:
@@ -145,7 +147,8 @@ async def connect(
     """
     loop = asyncio.get_running_loop()
     if len(addresses) == 1:
-        await loop.create_connection(protocol_factory, *addresses[0][4][:2], **tls)
+        *_, socket_address = addresses[0]
+        await loop.create_connection(protocol_factory, *socket_address[:2], **tls)
         return
     sock = await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
     await _attach_to_loop(protocol_factory, sock, **tls)
@@ -156,4 +159,5 @@ async def _attach_to_loop(protocol_factory: Callable[[], asyncio.Protocol], sock
     loop = asyncio.get_running_loop()
     await loop.create_connection(protocol_factory, sock=sock, **tls)
     if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop takes over only the descriptor.
-        sock.detach()  # The transport closes it. A second close could hit another file with that number.
+        # The transport will close the descriptor. Closing it twice could close an unrelated file.
+        sock.detach()

@@ -3,6 +3,11 @@
 A traffic bucket (`raftchaos.core.stats.traffic_bucket`) holds the request counts, errors and latency histograms of one
 second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
 number of distinct names, and count the rest as `OTHER`.
+
+An *endpoint* is an HTTP method with a path, and an *operation* is a database command or query. *Outcomes* are request
+counts by status and latency. An *opaque* protocol is one that the proxy does not parse. A fault's *effect* is a set of
+named counters that report what it has done. A fault may apply to only a *sample* of the clients; the other clients are
+its *control group*.
 """
 
 from __future__ import annotations
@@ -45,7 +50,7 @@ class TrafficAggregator:
         self._fault_types: dict[str, str] = {}
         self.traffic = TrafficTotals()
         """The totals of all buckets so far."""
-        # For each endpoint with its own entry in `traffic.affected`, the last second in which a fault affected it.
+        # For each endpoint in `traffic.affected_by_endpoint`, the last second in which a fault affected it.
         self._last_affected_at: dict[str, int] = {}
         self._operation_last_seen_at: dict[tuple[str, str], int] = {}  # The key is the proxy and the operation's name.
 
@@ -74,17 +79,17 @@ class TrafficAggregator:
         """
         bucket = TrafficBucket(at)
         endpoints: dict[str, OutcomeCounts] = {}
-        groups: dict[bool, OutcomeCounts] = {}
+        outcomes_by_membership: dict[bool, OutcomeCounts] = {}
         operations: list[Operation] = []
         for name, counts in self._counters_by_proxy.items():
             self._add_proxy(bucket, name, counts, (pending_ages or {}).get(name, ()))
-            opaque = {
+            opaque_outcomes = {
                 f"{protocol.upper()} {name}": outcomes for protocol, outcomes in counts.opaque.items() if outcomes
             }
-            for endpoint, outcomes in (counts.by_endpoint | opaque).items():
+            for endpoint, outcomes in (counts.by_endpoint | opaque_outcomes).items():
                 _merge_outcomes(endpoints.setdefault(endpoint, defaultdict(int)), outcomes)
-            for sampled, outcomes in counts.by_sample_membership.items():
-                _merge_outcomes(groups.setdefault(sampled, defaultdict(int)), outcomes)
+            for is_in_sample, outcomes in counts.by_sample_membership.items():
+                _merge_outcomes(outcomes_by_membership.setdefault(is_in_sample, defaultdict(int)), outcomes)
             for endpoint, count in counts.affected_by_endpoint.items():
                 self._update_affected_totals(endpoint, count, at)
             operations += (
@@ -99,8 +104,13 @@ class TrafficAggregator:
         self._add_fault_events(bucket, effects)
         self._update_totals(bucket)
         self._add_operations(bucket, sort_by_requests(operations))
-        bucket.groups = {SAMPLED if sampled else CONTROL: _summarize(outcomes) for sampled, outcomes in groups.items()}
-        bucket.unsampled = bucket.counts.get("type", {}).get(REQUEST, (0, 0))[0] - len(bucket.samples)
+        bucket.groups = {
+            SAMPLED if is_in_sample else CONTROL: _summarize(outcomes)
+            for is_in_sample, outcomes in outcomes_by_membership.items()
+        }
+        request_count, _ = bucket.counts.get("type", {}).get(REQUEST, (0, 0))
+        # `samples` holds example requests, and `unsampled` is the number of all other requests.
+        bucket.unsampled = request_count - len(bucket.samples)
         return bucket
 
     def _add_proxy(
@@ -114,7 +124,7 @@ class TrafficAggregator:
             status = key // STATUS_STRIDE
             self.traffic.requests[status_class(status)] += count
             if status:
-                _add_count(bucket, "status", _status_label(bucket, status), count, count * is_failure(status))
+                _add_count(bucket, "status", _status_label(bucket, status), count, count if is_failure(status) else 0)
         requests, errors, latencies = _summarize(http_outcomes)
         calls, failed_calls = counts.http2_calls
         protocols = {"http": (requests - calls, errors - failed_calls), "http2": (calls, failed_calls)}
@@ -135,40 +145,42 @@ class TrafficAggregator:
             if len(bucket.proxies) < limits.MAX_PROXIES:  # The counts may include proxies that were just removed.
                 bucket.proxies[name] = totals
             bucket.waiting = bucket.waiting.plus(totals.waiting)
-        free_slots = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)
-        bucket.samples += [{**sample, "at": float(bucket.at)} for sample in counts.samples[:free_slots]]
+        remaining_capacity = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)
+        bucket.samples += [{**sample, "at": float(bucket.at)} for sample in counts.samples[:remaining_capacity]]
 
     def _update_totals(self, bucket: TrafficBucket) -> None:
         traffic = self.traffic
         traffic.oldest_pending_seconds = bucket.waiting.oldest_age_seconds
         for protocol, (count, _) in bucket.counts.get("protocol", {}).items():
             traffic.protocols[protocol] = traffic.protocols.get(protocol, 0) + count
-        traffic.rate_limited += bucket.counts.get("type", {}).get(RATE_LIMITED, (0, 0))[0]
+        rate_limited_count, _ = bucket.counts.get("type", {}).get(RATE_LIMITED, (0, 0))
+        traffic.rate_limited += rate_limited_count
         if ALL_ENDPOINTS in bucket.latencies:
             traffic.request_latencies.merge(bucket.latencies[ALL_ENDPOINTS])
 
     def _update_affected_totals(self, endpoint: str, count: int, at: int) -> None:
         """Add to the total of affected requests for an endpoint.
 
-        If all entries are taken, a new endpoint evicts one that has been idle for long enough, or else counts as
-        `OTHER`.
+        If the table is full, a new endpoint replaces the least recently affected one, provided that one has been idle
+        for long enough. Otherwise, the new endpoint counts as `OTHER`.
         """
-        affected = self.traffic.affected_by_endpoint
+        affected_counts = self.traffic.affected_by_endpoint
         last_affected_at = self._last_affected_at
         if endpoint not in last_affected_at and len(last_affected_at) >= limits.MAX_ENDPOINT_SERIES:
-            longest_idle = min(last_affected_at, key=last_affected_at.__getitem__)
-            if at - last_affected_at[longest_idle] < limits.EVENT_NAME_IDLE_TIMEOUT:
+            least_recent_endpoint = min(last_affected_at, key=last_affected_at.__getitem__)
+            if at - last_affected_at[least_recent_endpoint] < limits.EVENT_NAME_IDLE_TIMEOUT:
                 endpoint = OTHER
             else:
-                del last_affected_at[longest_idle], affected[longest_idle]
+                del last_affected_at[least_recent_endpoint], affected_counts[least_recent_endpoint]
         if endpoint != OTHER:
             last_affected_at[endpoint] = at
-        affected[endpoint] = affected.get(endpoint, 0) + count
+        affected_counts[endpoint] = affected_counts.get(endpoint, 0) + count
 
     def _add_operations(self, bucket: TrafficBucket, operations: Sequence[Operation]) -> None:
         """Add the operations to the bucket and to the totals.
 
-        When the totals are full, they evict names that have been idle for long, such as the statements of a migration.
+        When the totals are full, names that have not occurred for a long time are evicted, such as the statements of a
+        migration.
         """
         if not operations:
             return
@@ -178,14 +190,14 @@ class TrafficAggregator:
             | {(operation.proxy, operation.name): bucket.at for operation in operations}
             | {(OTHER_OPERATIONS, OTHER_OPERATIONS): bucket.at}
         )
-        retained = self.traffic.operations
-        if len(retained) >= limits.MAX_OPERATION_NAMES:
-            retained = [
+        retained_operations = self.traffic.operations
+        if len(retained_operations) >= limits.MAX_OPERATION_NAMES:
+            retained_operations = [
                 operation
-                for operation in retained
+                for operation in retained_operations
                 if bucket.at - last_seen_at[operation.proxy, operation.name] < limits.EVENT_NAME_IDLE_TIMEOUT
             ]
-        self.traffic.operations = merge_operations(retained, operations)
+        self.traffic.operations = merge_operations(retained_operations, operations)
         self._operation_last_seen_at = {
             (operation.proxy, operation.name): last_seen_at[operation.proxy, operation.name]
             for operation in self.traffic.operations
@@ -232,7 +244,8 @@ def _summarize(outcomes: OutcomeCounts) -> RequestGroup:
     for key, count in outcomes.items():
         status, latency_bucket = divmod(key, STATUS_STRIDE)
         requests += count
-        errors += count * is_failure(status)
+        if is_failure(status):
+            errors += count
         if status:
             latencies.counts[latency_bucket] = latencies.counts.get(latency_bucket, 0) + count
     return RequestGroup(requests, errors, latencies)
@@ -240,8 +253,8 @@ def _summarize(outcomes: OutcomeCounts) -> RequestGroup:
 
 def _add_count(bucket: TrafficBucket, dimension: str, name: str, events: int, errors: int = 0) -> None:
     counts = bucket.counts.setdefault(dimension, {})
-    previous = counts.get(name, (0, 0))
-    counts[name] = (previous[0] + events, previous[1] + errors)
+    previous_events, previous_errors = counts.get(name, (0, 0))
+    counts[name] = (previous_events + events, previous_errors + errors)
 
 
 def _status_label(bucket: TrafficBucket, status: int) -> str:

@@ -12,8 +12,9 @@ from raftchaos.proxy.stats.counters import SecondCounters
 class CommandTimer:
     """Matches the responses of one connection to its requests, and records their latencies.
 
-    The protocol filter calls `on_request` for each request that will get a response, and `on_response` when that
-    response is complete. The latency is recorded only in `on_sent`, so that it includes the delays of faults.
+    The connection's parser (its *protocol filter*) calls `on_request` for each request that will get a response, and
+    `on_response` when that response is complete. The latency is recorded only in `on_sent`, so that it includes the
+    delays of faults.
     """
 
     __slots__ = ("_unsent_responses", "counts", "now", "pending")
@@ -50,29 +51,34 @@ class CommandTimer:
             self.pending.appendleft((name, requested_at, count - 1))
         if name:
             if len(self._unsent_responses) >= limits.MAX_PIPELINED_REQUESTS:
-                self.on_sent(self.now, everything=False)
+                self.on_sent(self.now, all_responses=False)
             self._unsent_responses.append((name, requested_at, failed, self.now))
 
-    def on_sent(self, now: float, *, everything: bool) -> None:
+    def on_sent(self, now: float, *, all_responses: bool) -> None:
         """Record the latencies of the responses that are being sent to the client.
 
-        If `everything` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses that
+        If `all_responses` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses that
         arrived at the same time is recorded.
         """
         responses = self._unsent_responses
-        oldest_arrival = responses[0][3] if responses else 0.0
-        while responses and (everything or responses[0][3] == oldest_arrival):
-            name, requested_at, failed, _ = responses.popleft()
+        if not responses:
+            return
+        *_, oldest_response_time = responses[0]
+        while responses:
+            name, requested_at, failed, responded_at = responses[0]
+            if not all_responses and responded_at != oldest_response_time:
+                break
+            responses.popleft()
             if self.counts is not None:
                 self.counts.record_operation(name, now - requested_at, failed=failed)
 
     def abandon_all(self) -> None:
-        """Count all requests whose response has not reached the client as failed. The connection has closed."""
-        unanswered = [(name, 1) for name, *_ in self._unsent_responses] + [
+        """Handle a closed connection: count all requests whose response has not reached the client as failed."""
+        unanswered_counts = [(name, 1) for name, *_ in self._unsent_responses] + [
             (name, count) for name, _, count in self.pending
         ]
         self._unsent_responses.clear()
         self.pending.clear()
-        for name, count in unanswered:
+        for name, count in unanswered_counts:
             if name and self.counts is not None:
                 self.counts.record_abandoned_operations(name, count)

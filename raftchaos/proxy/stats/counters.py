@@ -4,10 +4,13 @@
 requests that ended in the current second, and is cleared when that second is aggregated.
 
 A request counts in the second in which the last byte of its response is sent to the client, after any faults. Its
-latency runs from its complete head until then. For *opaque* protocols, which the proxy does not parse, each alternation
-of client data and server data counts as one exchange.
+latency is measured from the arrival of its complete headers until then. For *opaque* protocols, which the proxy does
+not parse, each alternation of client data and server data counts as one *exchange*.
 
-Outcomes are counted in plain dictionaries with integer keys, because this runs once for every request.
+A *target* is a request's path and query as sent. An *endpoint* groups similar targets, as in `GET /orders/{id}`. A
+fault may apply to only a *sample* of the clients; the other clients are its *control group*.
+
+Outcomes are counted in plain dictionaries with integer keys, because this code runs once for every request.
 """
 
 from __future__ import annotations
@@ -37,8 +40,8 @@ OutcomeCounts = defaultdict[int, int]
 
 _MAX_ENDPOINTS_PER_SECOND: Final = 1_000  # The busiest endpoints are chosen among these.
 _MAX_CACHED_TARGETS: Final = 10_000  # The cache maps request targets to endpoints for one second.
-# For speed, the methods below inline `bucket_index`, for seconds instead of milliseconds. They call it only for
-# latencies below a microsecond or above a million seconds.
+# For speed, the methods below contain a copy of the formula of `bucket_index`, adapted to seconds instead of
+# milliseconds. They call the function only for latencies below a microsecond or above a million seconds.
 _BUCKET_OFFSET: Final = -log(MIN_VALUE / 1e3) * INDEX_SCALE
 _MIN_FAILURE_STATUS: Final = 500
 _UNKNOWN_REQUEST: Final = RequestHead("", b"", "1.1", (), False, False, True, 0)
@@ -51,7 +54,7 @@ class SecondCounters:
 
     def __init__(self) -> None:
         self.service_has_responded = False
-        """Whether the service has ever responded in an opaque protocol. Some services only receive."""
+        """Whether the service has ever responded in an opaque protocol. Some services never respond."""
         self.service_speaks_first = False
         """Whether the service sends a greeting before the client sends anything."""
         self.clear()
@@ -88,14 +91,15 @@ class SecondCounters:
         outcomes[status * STATUS_STRIDE + bucket] += 1
         if head.version == "2":
             self.http2_calls[0] += 1
-            self.http2_calls[1] += is_failure(status)
+            if is_failure(status):
+                self.http2_calls[1] += 1
 
-    def record_request_line(self, line: bytes, status: int, seconds: float, *, touched: bool = False) -> None:
+    def record_request_line(self, line: bytes, status: int, seconds: float, *, is_affected: bool = False) -> None:
         """Record a finished HTTP/1.1 request without a parsed head.
 
-        `line` is the method and the target as received, and `touched` says whether a fault affected the request.
+        `line` is the method and the target as received, and `is_affected` says whether a fault affected the request.
         """
-        if touched:
+        if is_affected:
             self.affected_by_endpoint[_endpoint_of_line(line)] += 1
         outcomes = self._by_target.get(line)
         if outcomes is None:
@@ -106,11 +110,12 @@ class SecondCounters:
         outcomes[status * STATUS_STRIDE + bucket] += 1
 
     def record_opaque_exchange(self, protocol: str, seconds: float, *, failed: bool) -> None:
-        """Record a response in the opaque protocol `tcp` or `end_to_end_tls`. `failed` means that it reports an outage."""
+        """Record a response in the opaque protocol `tcp` or `tls`. `failed` means that it reports an outage."""
         bucket = (
             ceil(log(seconds) * INDEX_SCALE + _BUCKET_OFFSET) if 1e-6 < seconds < 1e6 else bucket_index(seconds * 1e3)
         )
-        self.opaque[protocol][(_MIN_FAILURE_STATUS if failed else OPAQUE_SUCCESS_STATUS) * STATUS_STRIDE + bucket] += 1
+        status = _MIN_FAILURE_STATUS if failed else OPAQUE_SUCCESS_STATUS
+        self.opaque[protocol][status * STATUS_STRIDE + bucket] += 1
         self.service_has_responded = True
 
     def record_opaque_failure(self, protocol: str) -> None:
@@ -122,9 +127,9 @@ class SecondCounters:
         bucket = (
             ceil(log(seconds) * INDEX_SCALE + _BUCKET_OFFSET) if 1e-6 < seconds < 1e6 else bucket_index(seconds * 1e3)
         )
-        (self.operations.get(name) or self._operation_outcomes(name))[
-            (_MIN_FAILURE_STATUS if failed else OPAQUE_SUCCESS_STATUS) * STATUS_STRIDE + bucket
-        ] += 1
+        outcomes = self.operations.get(name) or self._operation_outcomes(name)
+        status = _MIN_FAILURE_STATUS if failed else OPAQUE_SUCCESS_STATUS
+        outcomes[status * STATUS_STRIDE + bucket] += 1
 
     def record_abandoned_operations(self, name: str, count: int) -> None:
         """Record commands or queries that will never get their responses."""
@@ -205,7 +210,7 @@ def endpoint_of(method: str, path: str) -> str:
 
 
 class ProxyCounters:
-    """The totals of one proxy since the process started. Only `active`, the number of open connections, is a gauge."""
+    """The totals of one proxy since the process started, and its current number of open connections."""
 
     __slots__ = (
         "active",
@@ -227,7 +232,9 @@ class ProxyCounters:
         """The outcomes of the requests that ended in the current second."""
         self.connections = 0
         self.active = 0
+        """The number of open connections."""
         self.refused = 0
+        """The number of connections that were reset because the proxy had reached its connection limit."""
         self.requests = 0
         self.end_to_end_tls = 0
         """The number of connections with end-to-end TLS, whose requests the proxy cannot see."""
@@ -236,7 +243,9 @@ class ProxyCounters:
         self.passed_through = 0
         """The number of connections relayed without decryption because their client rejects the certificate."""
         self.bytes_up = 0
+        """The number of bytes received from clients."""
         self.bytes_down = 0
+        """The number of bytes received from the service."""
         self.upstream_errors = 0
         self.unsent_bytes = [0, 0]
         """The number of bytes that faults are holding or have dropped, by direction."""

@@ -1,6 +1,6 @@
 """The effects of faults: named counters of what a fault has done.
 
-This module is separate so that the main process can add up effects without importing the engine.
+This module is separate so that the main process can add up effects without importing the rest of the proxy code.
 """
 
 from __future__ import annotations

@@ -21,10 +21,13 @@ _HTTP1: Final = "http/1.1"
 async def connect_with_alpn(
     connect: TlsConnector, tls: UpstreamTls, protocol: str, make_endpoint: Callable[[], asyncio.Protocol]
 ) -> None:
-    """Connect an endpoint whose client speaks `protocol` to the upstream server.
+    """Open a TLS connection to the upstream server for a client that speaks `protocol`.
 
-    A server that supports both versions would select HTTP/2. That version is therefore offered for an HTTP/1.1 client
-    only after the server has declined HTTP/1.1. Errors of `connect` and `UpstreamTls.context` propagate.
+    If both versions were offered, a server that supports both would select HTTP/2. For an HTTP/1.1 client, HTTP/2 is
+    therefore offered only after the server has declined HTTP/1.1.
+
+    `make_endpoint` creates the *endpoint*, the asyncio protocol that receives the connection. Errors of `connect` and
+    `UpstreamTls.context` propagate.
     """
     if protocol != _HTTP1:
         await connect(make_endpoint, tls.context(protocol))

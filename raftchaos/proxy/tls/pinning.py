@@ -15,7 +15,7 @@ TlsClientKey = tuple[str, int]
 _TOLERATED_REJECTIONS: Final = 2
 """The number of consecutive rejections that are ignored for a client that has accepted the certificate before.
 
-They may come from another program that uses the same TLS library.
+Such rejections may come from another program that uses the same TLS library.
 """
 
 T = TypeVar("T")
@@ -24,7 +24,8 @@ T = TypeVar("T")
 class PinningDetector:
     """Remembers which clients accepted the certificate and which rejected it.
 
-    It keeps up to `limits.MAX_TLS_CLIENT_KINDS` of each. Times are seconds on any one clock.
+    It remembers up to `limits.MAX_TLS_CLIENT_KINDS` clients of each group. All times are seconds on the same clock,
+    which the caller chooses.
     """
 
     def __init__(self) -> None:
@@ -46,8 +47,8 @@ class PinningDetector:
     def should_pass_through(self, client: TlsClientKey, now: float, fault_active: bool) -> bool:
         """Return whether the client's connection should be relayed without decryption.
 
-        An expired entry is kept while a fault is active. Otherwise the client would reject the certificate again, and
-        that failure would be attributed to the fault.
+        The passthrough period does not expire while a fault is active. Otherwise the client would reject the
+        certificate again, and that failure would be attributed to the fault.
         """
         if not fault_active and now >= self._passthrough_until.get(client, now):
             self._passthrough_until.pop(client, None)

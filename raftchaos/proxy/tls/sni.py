@@ -43,7 +43,7 @@ the cipher suites.
 """
 
 _CLIENT_HELLO_TIMEOUT_SECONDS: Final = 1.0  # After this time, the client is assumed to send no server name.
-_PEEK_INTERVAL_SECONDS: Final = 0.01  # Applies to a ClientHello that arrives in several parts.
+_PEEK_INTERVAL_SECONDS: Final = 0.01  # The polling interval while a ClientHello is incomplete.
 _READ_BYTES: Final = 64 * 1024
 
 UpstreamConnector = Callable[[], Awaitable[socket.socket]]
@@ -64,7 +64,8 @@ class ClientHello(NamedTuple):
 
 def parse_server_name(data: bytes) -> str | None:
     """Return the server name in a client's first bytes, "" if there is none, or None if more data is needed."""
-    return None if (hello := parse_client_hello(data)) is None else hello.host
+    hello = parse_client_hello(data)
+    return None if hello is None else hello.host
 
 
 def parse_client_hello(data: bytes) -> ClientHello | None:
@@ -86,7 +87,8 @@ def parse_client_hello(data: bytes) -> ClientHello | None:
             return _parse_hello_body(bytes(message[_HANDSHAKE_HEADER_BYTES:length]))
         except IndexError:
             return ClientHello()
-    return None if offset >= len(data) and len(data) < _MAX_CLIENT_HELLO_BYTES else ClientHello()
+    may_be_incomplete = offset >= len(data) and len(data) < _MAX_CLIENT_HELLO_BYTES
+    return None if may_be_incomplete else ClientHello()
 
 
 def _parse_hello_body(body: bytes) -> ClientHello:
@@ -123,7 +125,7 @@ async def peek_client_hello(client: socket.socket) -> ClientHello:
             while data := client.recv(_READ_BYTES, socket.MSG_PEEK):
                 if (hello := parse_client_hello(data)) is not None:
                     return hello
-                # The socket stays readable, so no event announces more data.
+                # Peeking leaves the socket readable, so waiting for it would not detect more data.
                 await asyncio.sleep(_PEEK_INTERVAL_SECONDS)
     return ClientHello()
 

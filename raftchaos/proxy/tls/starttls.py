@@ -2,6 +2,8 @@
 
 This layer sits directly on the client's socket. The rest of the proxy and the server see a connection on which TLS was
 never requested. See "SSL Session Encryption" in PostgreSQL's protocol documentation, and "Connection Phase" in MySQL's.
+
+The client's *endpoint* is the asyncio protocol that would otherwise own the socket.
 """
 
 from __future__ import annotations
@@ -43,7 +45,8 @@ class StartTlsSession:
 
         Args:
             context: The server context with which to terminate TLS, or None to refuse TLS.
-            add_protocol_note: Called with the protocol's name and the effect counter `tls_ended` or `tls_refused`.
+            add_protocol_note: Reports how TLS was handled. It is called with the protocol's name and either `tls_ended`
+                (the proxy terminates TLS) or `tls_refused`.
         """
         self._context = context
         self._add_protocol_note = add_protocol_note
@@ -162,7 +165,8 @@ class StartTlsSession:
             self._client_handler = self._handle_mysql_ssl_request
         elif data[flag_index] & _MYSQL_CLIENT_SSL:
             self._add_protocol_note("mysql", "tls_refused")
-        flags = data[flag_index] & ~_MYSQL_CLIENT_SSL if self._context is None else data[flag_index] | _MYSQL_CLIENT_SSL
+        server_flags = data[flag_index]
+        flags = server_flags & ~_MYSQL_CLIENT_SSL if self._context is None else server_flags | _MYSQL_CLIENT_SSL
         return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
 
     def _handle_mysql_ssl_request(self) -> bytes:

@@ -5,4 +5,6 @@
 - `tracker` records statistics while bytes are relayed unchanged, and hands other protocols to their filters.
 - `filter` extends the tracker so that toxics can reply to requests and edit messages.
 - `rewrite` applies those edits, and `sse` finds the boundaries of server-sent events.
+
+A *toxic* is the state and behavior of one fault on one connection.
 """

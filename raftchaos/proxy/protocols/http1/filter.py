@@ -2,6 +2,10 @@
 
 A *local reply* (Envoy's term) is a response that a fault sends instead of the server. Local replies keep their place
 among pipelined responses (RFC 9112, 9.3.2). An incomplete head is held back only while a toxic needs to see it.
+
+A *toxic* is the state and behavior of one fault on one connection. An *exchange* is a request with its response, and a
+*head* is the start line and headers of a message. UPSTREAM is the direction from the client to the server, and
+DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -47,7 +51,7 @@ class Http1Filter(Http1Tracker):
     def __init__(self, stats: ProxyCounters, pipeline: Pipeline, notify_engine: Callable[[], None]) -> None:
         super().__init__(stats, pipeline, notify_engine)
         self._response_toxics: list[Toxic] = []
-        self._has_byte_toxic = False  # Such a toxic affects all data on the connection.
+        self._has_byte_toxic = False  # Whether a toxic acts on all bytes, regardless of protocol.
         self._client_close_pending = False  # Whether the client closed its direction while requests were still paused.
         self.request_toxics: list[Toxic] = []
         """The active toxics that act on requests."""
@@ -133,10 +137,10 @@ class Http1Filter(Http1Tracker):
         self._flush_unneeded_partials(now, out)
 
     def on_client_close(self, now: float, out: list[Command]) -> bool:
-        """Handle the end of the client's stream, and return whether it can be passed on now.
+        """Handle the end of the client's stream, and return whether the EOF can be forwarded now.
 
-        If requests are paused behind a delayed local reply, the filter ends the direction itself once it has processed
-        them.
+        If requests are paused behind a delayed local reply, the result is False. The filter then forwards the EOF
+        itself after it has processed those requests.
         """
         if self.pending_replies and self._requests.paused:
             self._client_close_pending = True
@@ -329,10 +333,10 @@ class Http1Filter(Http1Tracker):
         if self._responses.switched:
             self._upgrade(fragment, now, out)
         elif fragment.end:
-            self._finish_response(now, out, dequeued=True)
+            self._finish_response(now, out, is_dequeued=True)
 
-    def _finish_response(self, now: float, out: list[Command], *, dequeued: bool = False) -> None:
-        if not dequeued:
+    def _finish_response(self, now: float, out: list[Command], *, is_dequeued: bool = False) -> None:
+        if not is_dequeued:
             self.delivering.append(self._exchanges.popleft())
         if self.pending_replies:
             self.send_due(now, out)
@@ -390,7 +394,7 @@ class Http1Filter(Http1Tracker):
         """Stop parsing HTTP/1.1 while toxics are active, because `data` is not HTTP/1.1."""
         editors = [editor for exchange in self._exchanges for editor in exchange.editors or () if editor is not None]
         if self.pending_replies or any(editor.is_mid_body for editor in editors):
-            # A fault has taken over a message that can no longer be completed in order.
+            # A fault is replying to or editing a message, and without parsing it cannot finish doing so in order.
             self.close_mode = CloseMode.RESET
             return
         self._flush_partial(UPSTREAM, now, out)
@@ -413,7 +417,7 @@ class Http1Filter(Http1Tracker):
                 toxic.on_unsupported_traffic(self.unparsed_counter, count)
 
     def record_delivered(self, now: float) -> None:
-        """Record the exchanges whose responses have been sent to the client completely."""
+        """Record the exchanges whose responses have been completely sent to the client."""
         oldest_queued = self._pipeline.oldest_queued_exchange(DOWNSTREAM)
         while self.delivering and (oldest_queued is None or oldest_queued.number > self.delivering[0].number):
             exchange = self.delivering.popleft()

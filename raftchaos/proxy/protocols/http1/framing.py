@@ -1,8 +1,11 @@
 """HTTP/1.1 message framing: split both streams into messages, and pair responses with requests (RFC 9112).
 
-The readers yield *fragments*. Every input byte appears in exactly one fragment, in order, except that an incomplete
-head stays in the reader's `buffer`. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW`
-fragments.
+The readers yield *fragments*, which are consecutive bytes of one message. Every input byte appears in exactly one
+fragment, in order, except that an incomplete *head* (the start line and headers) stays in the reader's `buffer`. Once a
+stream turns out not to be HTTP, the rest of it is yielded as `RAW` fragments.
+
+An *exchange* is a request with its response. A *local reply* is a response that a fault sends instead of the server. A
+*toxic* is the state and behavior of one fault on one connection.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION_PREFIX: Final = b"HTTP/1."
 UNPARSED_OTHER_COUNTER: Final = "unfollowed_other"
-"""The name of the effect counter for requests that are not parsed because they follow data that is not HTTP."""
+"""The name under which faults count the requests that are not parsed because they follow non-HTTP data."""
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 
 
@@ -81,7 +84,10 @@ class Exchange:
         self.started_at: float
         """The time at which the request's head was complete."""
         self.sampled: bool | None
-        """Whether a fault's sample includes the request, or None if no sampling fault saw it. Set with `started_at`."""
+        """Whether the request is in a fault's sample of clients, or None if no fault with a sample has seen it.
+
+        The caller sets this attribute together with `started_at`.
+        """
         self.number = number
         """The position of the request on its connection, starting at 0."""
         self.head = head
@@ -105,7 +111,7 @@ class Exchange:
         """For each direction, the editor that applies the faults' changes to the message."""
         self.observer: ExchangeObserver | None = None
         self.trial_toxic: object = None
-        """The toxic of the fault that the request's trial token selects for this proxy."""
+        """The toxic that an automatic search for weak spots has chosen for this request on this proxy, or None."""
 
 
 class MessageFragment(NamedTuple):
@@ -139,7 +145,8 @@ class RequestReader:
     )
 
     def __init__(self) -> None:
-        # A request with bare LFs. Only its response proves that the server saw it end where the proxy did.
+        # The last request, if its lines end in a bare LF. The server might see a different end of that request than the
+        # proxy did, which only a response can rule out.
         self._unconfirmed: Exchange | None = None
         self._awaits_continue = False  # Whether the client waits for `100 Continue` before it sends the body.
         self._scanned_bytes = 0  # The length of the prefix of `buffer` that is known not to contain the end of a head.
@@ -157,7 +164,7 @@ class RequestReader:
         self.unparsable = False
         """Whether the stream has turned out not to be HTTP."""
         self.unparsable_counter = ""
-        """The name of the counter for the requests that are no longer parsed."""
+        """The name under which faults count the requests that are no longer parsed."""
 
     @property
     def awaits_upgrade(self) -> bool:
@@ -225,12 +232,11 @@ class RequestReader:
                     "the request was rejected before its body, so the next bytes may be the body or a new request"
                 )
         end = self.body.consume(data, position)
-        done = self.body.done
-        if done:
+        is_complete = self.body.done
+        if is_complete:
             self._finish(self.current)
-        return MessageFragment(
-            BODY, self.current, data if end - position == len(data) else data[position:end], done
-        ), end
+        body_data = data if end - position == len(data) else data[position:end]
+        return MessageFragment(BODY, self.current, body_data, is_complete), end
 
     def _read_head(self, data: bytes, position: int) -> tuple[MessageFragment | None, int]:
         start = position
@@ -245,9 +251,9 @@ class RequestReader:
             and (end := skip_proxy_protocol_header(data, position)) > position
         ):
             self._scanned_bytes = 0
-            return (
-                (None, position) if end > len(data) else (MessageFragment(BODY, None, data[position:end], False), end)
-            )
+            if end > len(data):  # The header is incomplete.
+                return None, position
+            return MessageFragment(BODY, None, data[position:end], False), end
         head_end = HEAD_END.search(data, position + self._scanned_bytes)
         self._scanned_bytes = 0
         if head_end is None:
@@ -258,9 +264,13 @@ class RequestReader:
             return None, position
         end = head_end.end()
         raw_head = data[position:end]
-        unconfirmed = self._unconfirmed
+        unconfirmed_exchange = self._unconfirmed
         self._unconfirmed = None
-        if unconfirmed is not None and not unconfirmed.status and unconfirmed.local_reply is None:
+        if (
+            unconfirmed_exchange is not None
+            and not unconfirmed_exchange.status
+            and unconfirmed_exchange.local_reply is None
+        ):
             raise AmbiguousLineEndingError("data follows an unanswered request with bare LF line endings")
         head = parse_request(raw_head)
         if not head.well_formed and len(data) - end > head.length:
@@ -291,7 +301,7 @@ class ResponseReader:
 
     def __init__(self, queue: deque[Exchange]) -> None:
         self.queue = queue
-        # Some servers send the last chunk even for a response that announces chunks but cannot have a body.
+        # Some servers send a terminating chunk after a chunked response that must not have a body, such as a 204.
         self._may_get_last_chunk = False
         self.buffer = b""
         """The bytes of an incomplete head."""
@@ -301,7 +311,7 @@ class ResponseReader:
         self.switched = False
         """Whether the connection has switched to another protocol."""
         self.unparsable_counter = ""
-        """The name of the counter for the requests that are no longer parsed."""
+        """The name under which faults count the requests that are no longer parsed."""
 
     @property
     def is_idle(self) -> bool:
@@ -318,8 +328,8 @@ class ResponseReader:
         """
         body = self.body
         if body is not None:
-            remaining: int = getattr(body, "remaining", 0)
-            if len(data) > remaining:
+            remaining_bytes: int = getattr(body, "remaining", 0)
+            if len(data) > remaining_bytes:
                 return False
             body.consume(data, 0)
             if body.done:
@@ -327,13 +337,13 @@ class ResponseReader:
             return True
         if self.buffer or not self.queue or self.unparsable or self.switched:
             return False
-        oldest = self.queue[0]
+        oldest_exchange = self.queue[0]
         # Content-Length does not frame these responses.
-        if oldest.head.method in ("HEAD", "CONNECT"):
+        if oldest_exchange.head.method in ("HEAD", "CONNECT"):
             return False
         status = match_complete_response(data)
         if status:
-            oldest.status = status
+            oldest_exchange.status = status
             self._may_get_last_chunk = False
         return status > 0
 
@@ -372,12 +382,11 @@ class ResponseReader:
     def _read_body(self, data: bytes, position: int) -> tuple[MessageFragment, int]:
         assert self.body is not None
         end = self.body.consume(data, position)
-        done = self.body.done
-        if done:
+        is_complete = self.body.done
+        if is_complete:
             self.body = None
-        return MessageFragment(
-            BODY, self.queue[0], data if end - position == len(data) else data[position:end], done
-        ), end
+        body_data = data if end - position == len(data) else data[position:end]
+        return MessageFragment(BODY, self.queue[0], body_data, is_complete), end
 
     def _skip_padding(self, data: bytes, position: int) -> int:
         """Return the offset of the next response, skipping empty lines and a stray last chunk."""

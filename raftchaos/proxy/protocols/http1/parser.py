@@ -4,8 +4,8 @@ The *head* of a message is its start line and header section. Only the fields th
 parsed eagerly; the others are parsed when a fault needs them.
 
 The parser rejects any head whose framing two implementations could interpret differently, as in request smuggling (RFC
-9112, 11.2). Such a connection is relayed unchanged, because what the proxy takes for a complete request might be only
-part of one for the server.
+9112, 11.2). The proxy then relays the connection unchanged, because the proxy and the server might disagree about where
+a request ends.
 
 A message is *simple* if it has at most one Content-Length and no other field that affects framing, expectations or
 upgrades. Nearly all messages are simple, and one regular expression recognizes them.
@@ -85,7 +85,7 @@ class HttpParseError(ValueError):
     """The bytes cannot be parsed as HTTP/1.1."""
 
     counter = ""
-    """The name of the counter for later requests on the connection, which are no longer parsed."""
+    """The name under which faults count later requests on the connection, which are no longer parsed."""
 
 
 class AmbiguousLengthError(HttpParseError):
@@ -115,12 +115,12 @@ class RequestHead(NamedTuple):
     fields: bytes | HeaderFields
     """The raw head, or its parsed header fields."""
     upgrade: bool
-    """Whether the request asks to switch protocols, with Upgrade or CONNECT. The response decides."""
+    """Whether the request asks to switch protocols, with Upgrade or CONNECT. The server may still decline."""
     expect_continue: bool
     chunked: bool
     length: int
     well_formed: bool = True
-    """Whether all lines end in CRLF. If not, only a response proves that the server saw the same end of the head."""
+    """Whether all lines end in CRLF. If not, the server might disagree about where the head ends."""
 
     @property
     def keep_alive(self) -> bool:
@@ -364,10 +364,10 @@ class FixedLengthBody:
         self.done = length == 0
 
     def consume(self, data: bytes, start: int) -> int:
-        consumed = min(self.remaining, len(data) - start)
-        self.remaining -= consumed
+        consumed_bytes = min(self.remaining, len(data) - start)
+        self.remaining -= consumed_bytes
         self.done = self.remaining == 0
-        return start + consumed
+        return start + consumed_bytes
 
 
 class CloseDelimitedBody:
@@ -390,7 +390,10 @@ class ChunkedBody:
     def __init__(self) -> None:
         self.done = False
         self.data_spans: list[tuple[int, int]] | None = None
-        """If set to a list, receives the (start, end) offsets of the chunk data consumed. The caller clears it."""
+        """If the caller sets this to a list, `consume` appends the (start, end) offsets of chunk data to it.
+
+        The caller is responsible for clearing the list.
+        """
         self._remaining = 0  # The bytes left in the current chunk, including its CRLF.
         self._line = b""  # The incomplete size line or trailer line.
         self._in_trailers = False
@@ -417,16 +420,16 @@ class ChunkedBody:
         return start
 
     def _consume_chunk_data(self, data: bytes, start: int) -> int:
-        consumed = min(self._remaining, len(data) - start)
+        consumed_bytes = min(self._remaining, len(data) - start)
         remaining_before = self._remaining
-        self._remaining -= consumed
-        for distance_from_end, expected in ((2, b"\r"), (1, b"\n")):  # Each chunk ends in CRLF.
+        self._remaining -= consumed_bytes
+        for distance_from_end, expected_byte in ((2, b"\r"), (1, b"\n")):  # Each chunk ends in CRLF.
             offset = remaining_before - distance_from_end
-            if 0 <= offset < consumed and data[start + offset : start + offset + 1] != expected:
+            if 0 <= offset < consumed_bytes and data[start + offset : start + offset + 1] != expected_byte:
                 raise AmbiguousLengthError("a chunk's length does not match its declared size")
         if self.data_spans is not None and remaining_before > 2:
-            self.data_spans.append((start, start + min(consumed, remaining_before - 2)))
-        return start + consumed
+            self.data_spans.append((start, start + min(consumed_bytes, remaining_before - 2)))
+        return start + consumed_bytes
 
     def _parse_line(self, line: bytes) -> None:
         if not line.endswith(b"\r\n") or line.count(b"\r") > 1:

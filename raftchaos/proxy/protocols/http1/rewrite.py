@@ -1,7 +1,8 @@
 """Editing of HTTP/1.1 messages in transit.
 
-Edits see a head as a list of lines, and a body as its content without the transfer coding. Once editing has begun, it
-continues to the end of the message, because the edited head has told the recipient which framing to expect.
+An *edit* is the set of changes that one fault makes to one message. It sees the *head* (the start line and headers) as
+a list of lines, and the body as content without the transfer coding. Once editing has begun, it continues to the end of
+the message, because the recipient expects the framing that the edited head announces.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class MutableHead:
         """Remove all fields with this name, and return whether there were any."""
         lower_name = name.lower()
         previous_count = len(self._lines)
-        self._lines = [line for line in self._lines if line[0] != lower_name]
+        self._lines = [(key, line) for key, line in self._lines if key != lower_name]
         return len(self._lines) < previous_count
 
     def set(self, name: bytes, value: bytes) -> None:
@@ -110,7 +111,12 @@ class MessageEditor:
     __slots__ = ("_data_spans", "_edits", "_head", "_input_body", "_truncated", "close_mode")
 
     def __init__(self, edits: Sequence[Edit], body: Body | None) -> None:
-        """Create an editor that takes ownership of `body`, the parser for the received body if there is one."""
+        """Create an editor.
+
+        Args:
+            edits: The edits to apply, in order.
+            body: The parser for the received body, or None if there is no body. Only the editor may use it afterward.
+        """
         self._edits = edits
         self._input_body = body if any(edit.reads_body for edit in self._edits) else None
         self._data_spans: list[tuple[int, int]] = []
@@ -158,7 +164,7 @@ class MessageEditor:
         return output
 
     def _encode_content(self, data: bytes) -> bytes:
-        """Adopt any close that an edit has requested, and wrap the content in a chunk if the head calls for it."""
+        """Record any close that an edit requests, and wrap the content in a chunk if the body is chunked."""
         for edit in self._edits:
             if edit.close_mode is not None:
                 self.close_mode = edit.close_mode

@@ -3,6 +3,12 @@
 The tracker pairs responses with requests, records statistics, and keeps the state that a fault needs in order to start
 in the middle of a connection. Every connection starts as HTTP/1.1. If it turns out to use another protocol, the tracker
 passes its data to that protocol's filter (see `raftchaos.proxy.protocols.detect`).
+
+An *exchange* is a request with its response. A *toxic* is the state and behavior of one fault on one connection. A
+*local reply* is a response that a fault sends instead of the server. A connection is *opaque* if its bytes are not
+parsed. Faults count the traffic that they cannot affect in named *counters*, such as `skipped_redis`. The *engine* is
+the connection's state machine, which owns this tracker. UPSTREAM is the direction from the client to the server, and
+DOWNSTREAM the opposite.
 """
 
 from __future__ import annotations
@@ -38,7 +44,7 @@ from raftchaos.proxy.tls.sni import parse_server_name
 _UNLIMITED_BYTES = 1 << 62
 
 _HALF_CLOSE_SECONDS: Final = 0.02
-"""A client that closes its direction this soon after a request is still waiting for the response."""
+"""A client that half-closes the connection this soon after a request is still waiting for the response."""
 
 
 class Http1Tracker:
@@ -80,16 +86,17 @@ class Http1Tracker:
         self._flushed_bytes = [0, 0]  # For each direction, how much of the reader's buffer was already relayed.
         self._filter: ProtocolFilter | None = None  # Set once the connection uses another protocol.
         self._last_upload_poll = 0.0  # The time of the last poll at which the oldest request was still incomplete.
-        self._progress_at_last_poll: tuple[object, ...] = ()  # Set only once the client has closed its direction.
+        # This is set only after the client has half-closed.
+        self._progress_at_last_poll: tuple[object, ...] = ()
         self._all_toxics: Sequence[Toxic] = ()
-        self._protocol_notes: tuple[tuple[str, str], ...] = ()
+        self._protocol_notes: tuple[tuple[str, str], ...] = ()  # The arguments of all `add_protocol_note` calls.
         self._abandoned = False  # Whether the client has gone and its requests were counted as failed.
         self._server_closed_at = 0.0
         self._client_hello = b""  # The client's first bytes, buffered until `host` is known.
         self.host: str | None = None
         """The server name in the client's TLS handshake (SNI). It is empty if there is none, and None until known."""
         self.non_http_counter = ""
-        """Empty while the connection is HTTP/1.1, and afterward the name of the counter for its protocol."""
+        """The name of the counter for the connection's protocol. It is empty while that protocol is HTTP/1.1."""
         self.unparsed_counter = ""
         """The name of the counter for requests that are not parsed because they follow an ambiguous message."""
         self.delivering: deque[Exchange] = deque()
@@ -97,9 +104,9 @@ class Http1Tracker:
         self.client_closed_at = 0.0
         """The time at which the client closed the connection, or 0 if it is still open or the server closed first."""
         self.pending_replies = 0
-        """The number of local replies, or of frames delayed by the protocol filter, that are yet to be sent."""
+        """The number of local replies, or of frames delayed by the protocol filter, that have not been sent yet."""
         self.sampled: bool | None = None
-        """Whether an active fault's sample includes this connection, or None if no fault samples connections."""
+        """Whether the connection is in an active fault's sample of clients, or None if no fault samples connections."""
 
     def track(self, direction: int, data: bytes, now: float) -> bool:
         """Parse data that is relayed unchanged. The result is always True."""
@@ -134,7 +141,7 @@ class Http1Tracker:
     def add_protocol_note(self, protocol: str, counter: str) -> None:
         """Make all current and future faults of `protocol` count this connection under `counter`.
 
-        The counter says how the connection's TLS was handled, or why the connection cannot be parsed.
+        The counter's name says how the connection's TLS was handled, or why the connection cannot be parsed.
         """
         self._protocol_notes += ((protocol, counter),)
         for toxic in self._all_toxics:
@@ -148,7 +155,7 @@ class Http1Tracker:
                 toxic.on_unsupported_traffic(counter)
 
     def exclude_from_stats(self) -> None:
-        """Leave this connection out of all statistics, because it does not come from a real client."""
+        """Leave this connection out of all statistics, because it is a health probe of the kubelet."""
         self._stats = ProxyCounters()
         if isinstance(self._filter, Http2Filter):
             self._filter.stats = self._stats
@@ -234,7 +241,7 @@ class Http1Tracker:
         return self._requests.count
 
     def skip_exchanges(self, count: int) -> None:
-        """Account for `count` exchanges that a fast path has already relayed and counted."""
+        """Account for `count` exchanges that were relayed and counted without this tracker."""
         self._requests.count += count
 
     def is_idle(self) -> bool:
@@ -257,7 +264,7 @@ class Http1Tracker:
         )
 
     def can_track_passively(self) -> bool:
-        """Return whether `track` is sufficient, because nothing is held back, being edited or owed to the client."""
+        """Return whether `track` is sufficient: no data is held back or being edited, and no local reply is pending."""
         exchanges = self._exchanges
         if self._filter is not None and self._filter.has_pending_work:
             return False
@@ -276,16 +283,15 @@ class Http1Tracker:
         if self._filter is not None:
             return self._filter.is_full(UPSTREAM), self._filter.is_full(DOWNSTREAM)
         requests = self._requests
-        reader_blocked = requests.paused and (
+        is_reader_blocked = requests.paused and (
             not requests.awaits_upgrade or len(requests.buffer) >= limits.PROXY_BUFFER_BYTES
         )
-        return reader_blocked or len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS, False
+        return is_reader_blocked or len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS, False
 
     def just_sent_request(self, now: float) -> bool:
         """Return whether the client has just completed a request.
 
-        A client that closes its direction at this point still expects the response. A client that gives up closes
-        later.
+        A client that half-closes at this point still expects the response. A client that gives up closes later.
         """
         exchanges = self._exchanges
         return (
@@ -299,9 +305,9 @@ class Http1Tracker:
         that the server hangs.
 
         Args:
-            client_closed: Whether the client has closed its direction, other than right after a request (see
-                `just_sent_request`). It may still be reading, so its requests count as failed only if nothing changes
-                before the next poll.
+            client_closed: Whether the client has half-closed, other than right after a request (see
+                `just_sent_request`). The client may still be reading, so its requests count as failed only if nothing
+                changes before the next poll.
         """
         timer = self._pipeline.opaque_timer
         if (
@@ -309,7 +315,7 @@ class Http1Tracker:
             and not self.non_http_counter
             and (self._requests.count or not self._stats.current_second.service_speaks_first)
         ):
-            # The server used to speak first, but now serves HTTP.
+            # On earlier connections the server sent data before the client, but it now serves HTTP.
             self._stats.current_second.service_speaks_first = False
             timer = self._pipeline.opaque_timer = None
         if timer is not None:
@@ -329,14 +335,21 @@ class Http1Tracker:
             if progress == self._progress_at_last_poll:
                 self._abandon_exchanges()
             self._progress_at_last_poll = progress
-        response_started = exchanges is self._exchanges and (not exchanges or exchanges[0].status > 0)
-        excluded = bool(exchanges) and exchanges[0].observer is not None and exchanges[0].observer.excluded_from_stats
-        if self._abandoned or excluded or waiting_since == NEVER or (response_started and protocol_filter is None):
+        has_response_started = exchanges is self._exchanges and (not exchanges or exchanges[0].status > 0)
+        is_excluded = (
+            bool(exchanges) and exchanges[0].observer is not None and exchanges[0].observer.excluded_from_stats
+        )
+        if (
+            self._abandoned
+            or is_excluded
+            or waiting_since == NEVER
+            or (has_response_started and protocol_filter is None)
+        ):
             return 0.0
         return now - waiting_since
 
     def _record_incomplete(self, exchange: Exchange) -> None:
-        """Record an unfinished exchange as failed, unless it is an event stream, which ends when its client closes."""
+        """Record an unfinished exchange as failed. An event stream that the client closed has ended normally."""
         if self.client_closed_at and exchange.response is not None and is_event_stream(exchange.response):
             self._record_outcome(exchange, exchange.status, self.client_closed_at - exchange.started_at)
         else:
@@ -388,17 +401,17 @@ class Http1Tracker:
             data: The first bytes that are not HTTP/1.1.
         """
         client_data = self._requests.buffer
-        before_first_request = self._requests.count == 0
+        is_before_first_request = self._requests.count == 0
         oldest_request_time = self._exchanges[0].started_at if self._exchanges else 0.0
         self.non_http_counter = SKIPPED_NOT_HTTP
-        if before_first_request:
+        if is_before_first_request:
             self.non_http_counter, self._filter = detect_protocol(
                 direction, data, client_data, self._pipeline, self._stats
             )
         if self.non_http_counter == SKIPPED_NOT_HTTP:
-            self.unparsed_counter = self._requests.unparsable_counter or (
-                "" if before_first_request else self._responses.unparsable_counter
-            )
+            self.unparsed_counter = self._requests.unparsable_counter
+            if not self.unparsed_counter and not is_before_first_request:
+                self.unparsed_counter = self._responses.unparsable_counter
         if self._pipeline.command_timer is not None:
             self._pipeline.command_timer.counts = self._stats.current_second
         self._requests.unparsable = self._responses.unparsable = True
@@ -413,7 +426,7 @@ class Http1Tracker:
                 self._stats.current_second, tls=self.non_http_counter == SKIPPED_TLS
             )
             self._stats.current_second.service_speaks_first |= (
-                before_first_request and direction == DOWNSTREAM and not client_data
+                is_before_first_request and direction == DOWNSTREAM and not client_data
             )
             if oldest_request_time:
                 timer.on_client_data(b"", oldest_request_time)

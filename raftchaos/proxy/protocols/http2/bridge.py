@@ -1,7 +1,8 @@
 """A bridge from HTTP/1.1 to an upstream server that speaks only HTTP/2 (RFC 9113, 8).
 
-The bridge sits between the upstream socket and the rest of the proxy, which sees an HTTP/1.1 connection. HTTP/1.1
-clients can therefore reach the server, and all HTTP faults apply.
+The bridge sits between the upstream socket and the *endpoint*, the asyncio protocol that would otherwise own that
+socket. The endpoint and the rest of the proxy see an HTTP/1.1 connection. HTTP/1.1 clients can therefore reach the
+server, and all HTTP faults apply.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ _RECEIVE_WINDOW_BYTES: Final = 1024 * 1024
 _MAX_BUFFERED_BYTES: Final = 2 * limits.MAX_DELAYED_BYTES
 """The limit on data that is buffered for the client and the server together.
 
-Without it, a server could send pings and never read the acknowledgments, or repeat a long header field by its one-byte
-index.
+Without this limit, a server could exhaust the proxy's memory. It could send pings and never read the acknowledgments,
+or send many one-byte references that each decode to a long header field.
 """
 
 
@@ -119,7 +120,9 @@ class Http2Bridge(asyncio.Protocol):
             pseudo_headers = [(b":method", event.method), (b":scheme", b"https"), (b":path", event.target)]
             pseudo_headers.append((b":authority", headers.get(b"host", b"")))
             has_no_body = b"transfer-encoding" not in headers and not int(headers.get(b"content-length", 0))
-            fields = pseudo_headers + [field for field in event.headers if field[0] not in _CONNECTION_SPECIFIC_HEADERS]
+            fields = pseudo_headers + [
+                (name, value) for name, value in event.headers if name not in _CONNECTION_SPECIFIC_HEADERS
+            ]
             self._transport.write(http2_codec.headers_frame(self._stream_id, fields, end=has_no_body))
             if has_no_body:
                 del self._send_windows[self._stream_id]
@@ -149,7 +152,7 @@ class Http2Bridge(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         output = bytearray()
-        failed = False
+        has_failed = False
         try:
             for frame in self._frame_reader.feed(data):
                 output += self._handle_frame(frame)
@@ -157,11 +160,11 @@ class Http2Bridge(asyncio.Protocol):
                     raise Http2ParseError("the service's response is too large after decoding")
         # Http2ParseError is a ValueError.
         except (ValueError, KeyError, struct.error, h11.ProtocolError):
-            failed = True
+            has_failed = True
         if output:
             self._endpoint.data_received(bytes(output))
         state = self._http1.our_state
-        if failed:
+        if has_failed:
             self._transport.abort()
         elif state is h11.MUST_CLOSE or (self._goaway_received and state in (h11.IDLE, h11.DONE)):
             self._endpoint.eof_received()
@@ -173,7 +176,8 @@ class Http2Bridge(asyncio.Protocol):
         """Process a frame from the server, and return the HTTP/1.1 bytes that it produces for the client."""
         fields = self._header_decoder.decode(frame.payload) if frame.kind == http2_codec.HEADERS else []
         if frame.window_bytes:
-            # Credit can be returned at once, because the socket is not read while the client is behind.
+            # Flow-control credit is returned at once. Backpressure still works, because the socket is not read while
+            # the client is too slow.
             stream_ids = [0] if frame.flags & http2_codec.END_STREAM else [0, frame.stream_id]
             self._transport.write(
                 b"".join(http2_codec.window_update_frame(stream_id, frame.window_bytes) for stream_id in stream_ids)
@@ -196,7 +200,7 @@ class Http2Bridge(asyncio.Protocol):
         if frame.kind == http2_codec.HEADERS and self._http1.our_state is h11.SEND_RESPONSE:
             status = int(dict(fields)[b":status"])
             response_class = h11.Response if status >= 200 else h11.InformationalResponse
-            headers = [field for field in fields if field[0][:1] != b":"]
+            headers = [(name, value) for name, value in fields if not name.startswith(b":")]
             if self._goaway_received:
                 headers.append((b"connection", b"close"))
             events.append(response_class(status_code=status, headers=headers, reason=reason_phrase(status)))

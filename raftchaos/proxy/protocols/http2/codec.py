@@ -146,14 +146,14 @@ class FrameReader:
         return Frame(kind, flags, stream_id, data[offset + _FRAME_HEADER_BYTES : end], data[offset:end])
 
     def _read_preface(self) -> Frame | None:
-        """Return the connection preface disguised as a frame of stream 0, which callers relay unchanged."""
-        received = self.buffer[: len(self._preface)]
-        if not self._preface.startswith(received):
+        """Return the connection preface as if it were a frame of stream 0, so that callers relay it unchanged."""
+        received_preface = self.buffer[: len(self._preface)]
+        if not self._preface.startswith(received_preface):
             raise Http2ParseError("invalid connection preface")
-        if len(received) < len(self._preface):
+        if len(received_preface) < len(self._preface):
             return None
         self._preface = b""
-        return Frame(PRIORITY, 0, 0, b"", received)
+        return Frame(PRIORITY, 0, 0, b"", received_preface)
 
     def _start_data_frame(self, size: int, flags: int, stream_id: int) -> Frame | None:
         header_size = _FRAME_HEADER_BYTES
@@ -171,11 +171,11 @@ class FrameReader:
     def _read_data(self, data_frame: _PartialDataFrame, header_size: int) -> Frame:
         """Return the available part of a DATA frame. `header_size` is 0 for all parts but the first."""
         raw = self._buffer[self._offset : self._offset + header_size + data_frame.remaining]
-        received = len(raw) - header_size
-        payload_size = max(0, min(received, data_frame.remaining - data_frame.padding))
-        data_frame.remaining -= received
-        last = data_frame.remaining == 0
-        if last:
+        received_bytes = len(raw) - header_size
+        payload_size = max(0, min(received_bytes, data_frame.remaining - data_frame.padding))
+        data_frame.remaining -= received_bytes
+        is_last_part = data_frame.remaining == 0
+        if is_last_part:
             self._data_frame = None
         # The Pad Length field is flow-controlled, too.
         pad_length_size = header_size - _FRAME_HEADER_BYTES if header_size else 0
@@ -186,9 +186,9 @@ class FrameReader:
             data_frame.stream_id,
             payload,
             raw,
-            received + pad_length_size,
+            received_bytes + pad_length_size,
             bool(header_size),
-            last,
+            is_last_part,
         )
 
     def _read_header_block(self, flags: int, stream_id: int, end: int) -> Frame | None:
@@ -203,8 +203,8 @@ class FrameReader:
             if len(data) - end < _FRAME_HEADER_BYTES:
                 return None
             size = int.from_bytes(data[end : end + 3], "big")
-            same_stream = struct.unpack_from(">I", data, end + 5)[0] & _STREAM_ID_MASK == stream_id
-            if data[end + 3] != _CONTINUATION or not same_stream or len(block) + size > limits.MAX_HTTP_HEAD_BYTES:
+            is_same_stream = struct.unpack_from(">I", data, end + 5)[0] & _STREAM_ID_MASK == stream_id
+            if data[end + 3] != _CONTINUATION or not is_same_stream or len(block) + size > limits.MAX_HTTP_HEAD_BYTES:
                 raise Http2ParseError("a header block is interrupted or too large")
             if len(data) < end + _FRAME_HEADER_BYTES + size:
                 return None
@@ -247,7 +247,7 @@ class HeaderBlockDecoder:
             raise Http2ParseError(str(error)) from None
 
     def apply_settings(self, payload: bytes) -> None:
-        """Apply a SETTINGS frame from this direction's receiver. The largest table size so far stays allowed."""
+        """Apply a SETTINGS frame that the receiver of this direction sent. The allowed table size never shrinks."""
         for position in range(0, len(payload) - _SETTING_BYTES + 1, _SETTING_BYTES):
             identifier, value = struct.unpack_from(">HI", payload, position)
             if identifier == _SETTINGS_HEADER_TABLE_SIZE:
@@ -343,4 +343,6 @@ def flow_controlled_bytes(frames: bytes) -> int:
 
 def may_be_server_preface(data: bytes) -> bool:
     """Return whether a server's first bytes could be the start of the SETTINGS frame that opens HTTP/2."""
-    return data[:1] == b"\0" and data[3:_FRAME_HEADER_BYTES] == b"\x04\0\0\0\0\0"[: max(0, len(data) - 3)]
+    # Bytes 0 to 2 are the frame's length. They are followed by the type SETTINGS, no flags, and the stream ID 0.
+    expected_header_rest = b"\x04\0\0\0\0\0"[: max(0, len(data) - 3)]
+    return data[:1] == b"\0" and data[3:_FRAME_HEADER_BYTES] == expected_header_rest

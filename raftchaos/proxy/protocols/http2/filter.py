@@ -1,8 +1,14 @@
 """The protocol filter for HTTP/2 (RFC 9113), which tracks streams and lets toxics act on gRPC calls.
 
-Bytes are relayed unchanged until a fault intervenes. From then on the connection is *modified*, and only streams that
-both endpoints know are relayed. Once a header block has been dropped, inserted, changed or delayed, all later blocks in
-that direction are re-encoded, because HPACK blocks refer to earlier ones (RFC 7541).
+A *toxic* is the state and behavior of one fault on one connection. A toxic that selects a stream gives it an *action*:
+to reply in place of the server, to truncate the stream, or to delay it.
+
+Bytes are relayed unchanged until a fault intervenes. From then on the connection is *modified*, and the filter drops
+the frames of any stream that only one endpoint knows. Once a header block has been dropped, inserted, changed or
+delayed, all later blocks in that direction are re-encoded, because HPACK blocks refer to earlier ones (RFC 7541).
+
+UPSTREAM (0) is the direction from the client to the server, and DOWNSTREAM (1) the opposite, so `1 - direction`
+reverses a direction. Methods append commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -123,7 +129,7 @@ class Http2Filter(ProtocolFilter):
         return stream
 
     def _retire_if_closed(self, stream: Http2Stream | None) -> None:
-        """Retire the stream if both sides are closed and none of its frames is delayed."""
+        """Stop tracking the stream if both sides are closed and none of its frames is delayed."""
         if (
             stream is not None
             and all(stream.closed)
@@ -170,10 +176,10 @@ class Http2Filter(ProtocolFilter):
 
     @staticmethod
     def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, fresh: bool) -> None:
-        """Give the stream the action of the first toxic that selects it, unless it already has one.
+        """Give the stream the action of the first toxic that selects it, unless the stream already has an action.
 
         Args:
-            fresh: Whether the server has yet to see the stream.
+            fresh: Whether the stream has not been forwarded to the server yet.
         """
         stream.offered_to_toxics = True
         if stream.action is None:
@@ -187,12 +193,12 @@ class Http2Filter(ProtocolFilter):
             return
         self._now = now
         state = self._directions[direction]
-        unrelayed = b""
+        unrelayed_data = b""
         try:
             for frame in state.reader.feed(data):
-                unrelayed = frame.raw
+                unrelayed_data = frame.raw
                 stream, fields, message_ends = self._track_frame(direction, frame)
-                unrelayed = b""
+                unrelayed_data = b""
                 self._relay_frame(direction, frame, stream, fields, message_ends, now)
                 self._retire_if_closed(stream)
                 if not state.is_mid_frame and state.deferred:
@@ -200,7 +206,7 @@ class Http2Filter(ProtocolFilter):
         except Http2ParseError:
             self.unparsable = True
             self.must_reset = self._modified
-            state.output.append((unrelayed + state.reader.buffer)[state.flushed_bytes :])
+            state.output.append((unrelayed_data + state.reader.buffer)[state.flushed_bytes :])
             self._directions[1 - direction].output.append(self._take_partial_frame(1 - direction))
         self._emit_output(now, out)
 
@@ -252,7 +258,8 @@ class Http2Filter(ProtocolFilter):
             original_head = stream.head
             self._offer_to_toxics(stream, self._toxics, fresh=True)
             if stream.head is not original_head:
-                fields = [*(field for field in fields if field[0].startswith(b":")), *stream.head.headers]
+                pseudo_headers = [(name, value) for name, value in fields if name.startswith(b":")]
+                fields = [*pseudo_headers, *stream.head.headers]
                 state.reencodes_headers = True
         action = stream.action
         if action is not None and action.replies_locally:
@@ -295,29 +302,35 @@ class Http2Filter(ProtocolFilter):
         action = stream.action
         action_applies = action is not None and direction in action.directions and stream.is_grpc
         payload = frame.payload
-        truncate = False
+        should_truncate = False
         if action is not None and action_applies and action.truncate_after:
-            truncate = stream.messages_since_action + len(message_ends) >= action.truncate_after
-            if truncate:
+            should_truncate = stream.messages_since_action + len(message_ends) >= action.truncate_after
+            if should_truncate:
                 payload = payload[: message_ends[action.truncate_after - stream.messages_since_action - 1]]
             stream.messages_since_action += len(message_ends)
         must_delay = stream.has_delayed_frames(direction) or (action is not None and action_applies and action.delays)
-        if frame.is_first_part and not must_delay and not truncate and (frame.is_last_part or not action_applies):
+        if (
+            frame.is_first_part
+            and not must_delay
+            and not should_truncate
+            and (frame.is_last_part or not action_applies)
+        ):
             state.enqueue(frame.raw)
             state.relaying_data_frame = not frame.is_last_part
             return
-        # Re-encoding drops the padding, for which the stream's own window needs a refund as well.
+        # Re-encoding drops the padding, so the stream's window is refunded for it. The connection's window is refunded
+        # for all dropped bytes.
         self._refund_window(direction, frame.window_bytes - len(frame.payload), stream.stream_id)
         self._refund_window(direction, frame.window_bytes - len(payload))
         frames = b""
-        if payload or (frame.ends_stream and not truncate):
-            frames = http2_codec.data_frame(stream.stream_id, payload, end=frame.ends_stream and not truncate)
+        if payload or (frame.ends_stream and not should_truncate):
+            frames = http2_codec.data_frame(stream.stream_id, payload, end=frame.ends_stream and not should_truncate)
         self._modified = True
         if must_delay:
             self._delay_frame(stream, direction, frames, frame, len(message_ends), now)
         elif frames:
             state.enqueue(frames)
-        if truncate and action is not None:
+        if should_truncate and action is not None:
             self._terminate_stream(stream, action)
 
     def _schedule_local_reply(self, stream: Http2Stream, action: StreamAction, frame: Frame, now: float) -> None:
@@ -354,9 +367,11 @@ class Http2Filter(ProtocolFilter):
             self._directions[direction].enqueue(frame.raw)
         queue = stream.delay_queues[1 - direction]
         if queue is not None:
-            dropped = queue.flush()
-            self._delayed_bytes[1 - direction] -= sum(len(data) for _, data, _ in dropped)
-            self._refund_window(1 - direction, sum(http2_codec.flow_controlled_bytes(data) for _, data, _ in dropped))
+            dropped_chunks = queue.flush()
+            self._delayed_bytes[1 - direction] -= sum(len(data) for _, data, _ in dropped_chunks)
+            self._refund_window(
+                1 - direction, sum(http2_codec.flow_controlled_bytes(data) for _, data, _ in dropped_chunks)
+            )
             self._release_due_frames(stream, 1 - direction, now)
 
     # ---- Delayed frames
@@ -380,7 +395,8 @@ class Http2Filter(ProtocolFilter):
         if queue is None:
             queue = stream.delay_queues[direction] = DelayQueue(self._pipeline.budget)
         queue.push(due_time, data)
-        heapq.heappush(self._deadlines, (queue.chunks[-1][0], stream.stream_id, direction))
+        queued_due_time, _, _ = queue.chunks[-1]  # This is later than `due_time` if earlier frames are due later.
+        heapq.heappush(self._deadlines, (queued_due_time, stream.stream_id, direction))
         self._delayed_bytes[direction] += len(data)
         self._delayed_streams[stream] = None
 
@@ -420,13 +436,14 @@ class Http2Filter(ProtocolFilter):
         )
 
     def waiting_since(self, *, client_closed: bool) -> float:
-        waiting = [
+        waiting_streams = [
             stream
             for stream in self._streams.values()
             if not (stream.response_header_blocks or (stream.excluded_from_stats and not client_closed))
         ]
         return min(
-            (stream.started_at if client_closed else stream.request_ended_at for stream in waiting), default=NEVER
+            (stream.started_at if client_closed else stream.request_ended_at for stream in waiting_streams),
+            default=NEVER,
         )
 
     def on_close(self) -> None:
@@ -456,10 +473,10 @@ class Http2Filter(ProtocolFilter):
     def _take_partial_frame(self, direction: int) -> bytes:
         """Return the unsent bytes of an incomplete frame, and mark them as relayed."""
         state = self._directions[direction]
-        buffered = state.reader.buffer
+        buffered_data = state.reader.buffer
         already_sent = state.flushed_bytes
-        state.flushed_bytes = len(buffered)
-        return buffered[already_sent:]
+        state.flushed_bytes = len(buffered_data)
+        return buffered_data[already_sent:]
 
     def _emit_output(self, now: float, out: list[Command]) -> None:
         for direction, state in enumerate(self._directions):

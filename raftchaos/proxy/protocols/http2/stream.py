@@ -2,6 +2,9 @@
 
 Each stream carries one request and its response, usually a gRPC call. The framing of gRPC messages is specified in
 https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.
+
+A *toxic* is the state and behavior of one fault on one connection. The *filter* is the part of the proxy that parses an
+HTTP/2 connection and carries out the actions.
 """
 
 from __future__ import annotations
@@ -53,9 +56,9 @@ class GrpcMessageCounter:
                     break
                 self._remaining = int.from_bytes(self._prefix[1:], "big")
                 self._prefix = b""
-            consumed = min(self._remaining, len(data) - position)
-            position += consumed
-            self._remaining -= consumed
+            consumed_bytes = min(self._remaining, len(data) - position)
+            position += consumed_bytes
+            self._remaining -= consumed_bytes
             if self._remaining:
                 break
             self._remaining = -1
@@ -131,7 +134,9 @@ class Http2Stream:
         self.stream_id = stream_id
         self.number = number
         """The position of the stream on its connection, starting at 0."""
-        self.head = RequestHead(method, target, "2", headers, False, False, True, 0)
+        self.head = RequestHead(
+            method, target, "2", headers, upgrade=False, expect_continue=False, chunked=True, length=0
+        )
         is_grpc = first_values.get(b"content-type", b"").startswith(_GRPC_CONTENT_TYPE)
         self.message_counters = (GrpcMessageCounter(), GrpcMessageCounter()) if is_grpc else None
         self.closed = [False, False]
@@ -148,7 +153,7 @@ class Http2Stream:
         self.offered_to_toxics = False
         """Whether the toxics have had their chance to select the stream."""
         self.sampled: bool | None = None
-        """Whether a fault's sample includes the stream, or None if no sampling fault saw it."""
+        """Whether the stream is in a fault's sample of clients, or None if no fault with a sample has seen it."""
         self.action: StreamAction | None = None
         self.observer: ExchangeObserver | None = None
         self.messages_since_action = 0

@@ -1,8 +1,8 @@
-"""Rewriting of the broker addresses in Kafka responses.
+"""Rewriting of the broker addresses in Kafka responses, so that clients connect to the brokers' proxies.
 
 Metadata, FindCoordinator and DescribeCluster responses list brokers near their start. Produce and Fetch responses may
 list new leaders in a tagged field at their very end (KIP-951). A large response therefore never has to be buffered
-completely. ApiVersions responses are limited to the versions that the proxy can decode.
+completely. ApiVersions responses are changed to offer only the versions that the proxy can decode.
 """
 
 from __future__ import annotations
@@ -67,7 +67,8 @@ class KafkaAddressRewriter(AddressRewriter):
                     and request.expects_response
                     and request.version >= _MIN_VERSIONS.get(request.key, _UNREACHABLE_VERSION)
                 ):
-                    self._pending[fragment[8:12]] = request
+                    correlation_id = fragment[8:12]
+                    self._pending[correlation_id] = request
             if len(self._pending) > _MAX_PENDING_RESPONSES_FACTOR * limits.MAX_PIPELINED_REQUESTS:
                 raise ProtocolError
         except ProtocolError:
@@ -79,11 +80,11 @@ class KafkaAddressRewriter(AddressRewriter):
         if splitter is None:
             return data
         output = []
-        received = splitter.buffer + data
-        consumed = 0
+        received_data = splitter.buffer + data
+        consumed_bytes = 0
         try:
             for fragment, is_first in splitter.feed(data):
-                consumed += len(fragment)
+                consumed_bytes += len(fragment)
                 request = self._pending.pop(fragment[4:8], None) if is_first else None
                 if request is not None and request.key not in _TAIL_API_MIN_VERSIONS:
                     output.append(self._rewrite_prefix(request, fragment))
@@ -101,7 +102,7 @@ class KafkaAddressRewriter(AddressRewriter):
             self.report_problem(
                 "a broker sent an invalid Kafka response, so its client may see the brokers' real addresses"
             )
-            output.append(received[consumed:])
+            output.append(received_data[consumed_bytes:])
         return b"".join(output)
 
     def flush(self) -> bytes:
@@ -111,7 +112,7 @@ class KafkaAddressRewriter(AddressRewriter):
         """Rewrite the addresses, or limit the API versions, in the first fragment of a response."""
         api = request.api
         if api is kafka.API_VERSIONS and fragment[8:10] != b"\0\0":
-            # An error is encoded in a different version, and the client will retry.
+            # An error response uses a different version's format, and the client will retry.
             return fragment
         try:
             if api is None:
@@ -125,14 +126,18 @@ class KafkaAddressRewriter(AddressRewriter):
             return fragment
         fields = message.fields
         # Clients must not pick a version that the proxy cannot decode.
-        for offered in fields.get("apis") or ():
-            if (known_api := kafka.APIS.get(offered["key"])) is not None and known_api.max_version >= offered["oldest"]:
-                offered["newest"] = min(offered["newest"], known_api.max_version)
-        self._map_brokers(fields.get("brokers") or fields.get("groups") or ([fields] if "host" in fields else []))
+        for offered_api in fields.get("apis") or ():
+            if (known_api := kafka.APIS.get(offered_api["key"])) is not None and known_api.max_version >= offered_api[
+                "oldest"
+            ]:
+                offered_api["newest"] = min(offered_api["newest"], known_api.max_version)
+        # The brokers are in a list, except in old FindCoordinator responses, which name one broker at the top level.
+        top_level_brokers = [fields] if "host" in fields else []
+        self._map_brokers(fields.get("brokers") or fields.get("groups") or top_level_brokers)
         return message.encode()
 
     def _map_brokers(self, brokers: list[FieldValues]) -> None:
-        """Replace the brokers' addresses in the order of their IDs, so that the second broker gets the proxy NAME-2."""
+        """Replace the brokers' addresses in the order of their IDs, which gives their proxies the same order."""
         for broker in sorted(brokers, key=lambda entry: entry["node"]):
             if broker["host"] and broker["port"] > 0:
                 host, broker["port"] = self.map_address((broker["host"].decode("latin-1"), broker["port"]))
@@ -144,8 +149,10 @@ class KafkaAddressRewriter(AddressRewriter):
             return frame
         tag_offset, fields = endpoints
         self._map_brokers(fields["brokers"])
-        encoded = encode_fields(kafka.ENDPOINTS, fields, 0, True)
-        return splice_frame(frame, tag_offset + 1, len(frame), encode_varint(len(encoded)) + encoded)
+        encoded_endpoints = encode_fields(kafka.ENDPOINTS, fields, 0, True)
+        return splice_frame(
+            frame, tag_offset + 1, len(frame), encode_varint(len(encoded_endpoints)) + encoded_endpoints
+        )
 
     def _hide_node_endpoints(self, fragment: bytes, remaining_bytes: int) -> bytes:
         """Hold back the tail of a large response, and hide any new leaders in it behind an unknown tag.
@@ -159,7 +166,7 @@ class KafkaAddressRewriter(AddressRewriter):
             return fragment[:tail_start]
         tail = super().flush()
         if (endpoints := _find_node_endpoints(tail)) is not None:
-            tag_offset = endpoints[0]
+            tag_offset, _ = endpoints
             tail = tail[:tag_offset] + _UNKNOWN_TAG + tail[tag_offset + 1 :]
         return fragment[:tail_start] + tail
 
@@ -167,7 +174,7 @@ class KafkaAddressRewriter(AddressRewriter):
 def _find_node_endpoints(response: bytes) -> tuple[int, FieldValues] | None:
     """Return the tag's offset and the value of the NodeEndpoints field that ends a response, or None."""
     if response.endswith(b"\0\0\0") and (response[-4:-3] == b"\0" or response[-6:-4] != b"\0\0"):
-        return None  # This is the common ending, whose bytes cannot be a broker's port.
+        return None  # Most responses end like this, and a list of brokers cannot.
     for match in _NODE_ENDPOINTS_START.finditer(response, max(0, len(response) - _TAIL_BYTES)):
         value_start = match.end(1)
         if match[1] == encode_varint(len(response) - value_start):

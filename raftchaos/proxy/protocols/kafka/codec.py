@@ -15,12 +15,18 @@ from typing import Any, Final, NamedTuple
 from raftchaos.proxy.protocols.request_response import ProtocolError
 
 _MAX_FRAME_BYTES: Final = 1 << 28
-"""Brokers accept 100 MiB by default. The start of a TLS record, read as a size, exceeds this limit."""
+"""The limit on a frame. Brokers accept only 100 MiB by default.
+
+The limit also detects TLS, because the first four bytes of a TLS record would be a larger size.
+"""
 _MAX_ELEMENTS: Final = 50_000
 """The limit on array elements and tagged fields per message. Decoding that many takes 0.3 s and 20 MiB."""
 _SIZE_BYTES: Final = 4
 _PEEK_BYTES: Final = 8
-"""The size and the next four bytes: a request's API key and version, or a response's correlation ID."""
+"""The length of a frame's size prefix and the four bytes after it.
+
+Those four bytes are a request's API key and version, or a response's correlation ID.
+"""
 
 STRING: Final = "string"
 BYTES: Final = "bytes"
@@ -45,7 +51,7 @@ class SchemaField(NamedTuple):
     until: int = 99
     """The last version that has the field."""
     default: Any = 0
-    """The value to encode if none is given. 0 also stands for an empty string or array, and None for null."""
+    """The value to encode if none is given. For a string or an array, 0 means empty and None means null."""
 
 
 MessageSchema = tuple[SchemaField, ...]
@@ -143,9 +149,8 @@ def encode_fields(schema: MessageSchema, fields: FieldValues, version: int, flex
                 count = len(value)
             if kind == INT32_ARRAY:
                 count //= 4
-            parts.append(
-                encode_varint(count + 1) if flexible else count.to_bytes(2 if kind == STRING else 4, signed=True)
-            )
+            length_bytes = 2 if kind == STRING else 4
+            parts.append(encode_varint(count + 1) if flexible else count.to_bytes(length_bytes, signed=True))
             if isinstance(kind, tuple):
                 parts += (
                     encode_fields((*kind, SchemaField(TAGGED_FIELDS, TAGGED_FIELDS)), element, version, flexible)
@@ -203,15 +208,15 @@ class FrameSplitter:
         while offset < len(data):
             is_first = not self.remaining_bytes
             if is_first:
-                available = len(data) - offset
+                available_bytes = len(data) - offset
                 size = _SIZE_BYTES
-                if available >= _SIZE_BYTES:
+                if available_bytes >= _SIZE_BYTES:
                     size += int.from_bytes(data[offset : offset + _SIZE_BYTES])
                 if size > _MAX_FRAME_BYTES:
                     raise ProtocolError
-                if available < size and (
-                    available < _PEEK_BYTES
-                    or available < self._first_fragment_size(data[offset : offset + _PEEK_BYTES], size)
+                if available_bytes < size and (
+                    available_bytes < _PEEK_BYTES
+                    or available_bytes < self._first_fragment_size(data[offset : offset + _PEEK_BYTES], size)
                 ):
                     self.buffer = data[offset:]
                     return

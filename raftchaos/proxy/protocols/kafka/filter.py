@@ -1,7 +1,10 @@
 """The protocol filter for Kafka, which pairs responses with requests and lets toxics change both.
 
-Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A response that a
-fault supplies is therefore sent only after the responses to all earlier requests.
+A *toxic* is the state and behavior of one fault on one connection. A *frame* is a request or response with its size
+prefix, and a *fragment* is a part of a frame. A *local response* is one that a fault supplies instead of the broker.
+
+Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A local response is
+therefore sent only after the responses to all earlier requests.
 """
 
 from __future__ import annotations
@@ -34,8 +37,8 @@ Backpressure normally pauses reading long before this limit is reached.
 TOPIC_NAMES: Final[dict[int, bytes]] = {}
 """Topic names by topic ID, for the newer requests that carry only IDs.
 
-Clients learn the IDs on any connection to any proxy of a cluster. Since IDs are globally unique, the whole process
-shares one table.
+A client may learn an ID on one connection and use it on a connection to another proxy. The whole process therefore
+shares one table, which is safe because IDs are globally unique.
 """
 
 ResponseRewrite = Callable[[bytes, float], bytes]
@@ -82,7 +85,10 @@ class _PendingResponse(NamedTuple):
     """The response that a fault supplies, or b"" if the broker responds."""
     rewrites: tuple[ResponseRewrite, ...] = ()
     request_size: int = 0
-    """The size of the request if a fault changed it or its response, as an estimate of the memory retained."""
+    """The size of the request in bytes if a fault changed the request or its response, and otherwise 0.
+
+    It serves as an estimate of the memory that this entry retains.
+    """
 
 
 class _RequestParser:
@@ -157,14 +163,16 @@ class KafkaFilter(RequestResponseFilter):
         if (pending := self._match_response(prefix)) is None:
             return 0
         if pending.rewrites:
-            return (
-                kafka.INSPECTED_BYTES if pending.request.api is kafka.FETCH or size > limits.MAX_REWRITE_BYTES else size
-            )
+            needs_only_prefix = pending.request.api is kafka.FETCH or size > limits.MAX_REWRITE_BYTES
+            return kafka.INSPECTED_BYTES if needs_only_prefix else size
         limit = _MAX_METADATA_BYTES if pending.request.api is kafka.METADATA else kafka.INSPECTED_BYTES
         return size if size <= limit else 0
 
     def _match_response(self, response: bytes) -> _PendingResponse | None:
-        """Return the oldest pending response if its correlation ID matches, or None, as for a SASL token."""
+        """Return the oldest pending response if its correlation ID matches, and otherwise None.
+
+        For example, a raw SASL token matches nothing.
+        """
         if not self._pending:
             return None
         pending = self._pending[0]
@@ -188,7 +196,7 @@ class KafkaFilter(RequestResponseFilter):
             self._flushed_response_bytes = len(self._response_frames.buffer)
 
     def on_request_forwarded(self, request: tuple[RequestHeader | None, bytes]) -> None:
-        header = request[0]
+        header, _ = request
         if header is not None and header.expects_response:
             self._expect_response(_PendingResponse(header))
 
@@ -238,11 +246,9 @@ class KafkaFilter(RequestResponseFilter):
         self.pipeline.emit(DOWNSTREAM, None, self._take_local_responses(now), now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
-        return (
-            super().unsent_bytes(direction)
-            if direction == UPSTREAM
-            else self._response_frames.buffer[self._flushed_response_bytes :]
-        )
+        if direction == UPSTREAM:
+            return super().unsent_bytes(direction)
+        return self._response_frames.buffer[self._flushed_response_bytes :]
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM:
@@ -290,7 +296,7 @@ class KafkaFilter(RequestResponseFilter):
 
     def _track_response(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
         """Track a fragment from the broker. If a fault rewrites it, `rewritten` is what the client receives."""
-        failed = False
+        has_failed = False
         if is_first:
             pending = self._match_response(fragment)
             self._in_pending_response = pending is not None
@@ -299,11 +305,11 @@ class KafkaFilter(RequestResponseFilter):
                 raise ProtocolError
             if pending is not None and pending.request.api is kafka.METADATA and len(fragment) <= _MAX_METADATA_BYTES:
                 _record_topic_names(pending.request, fragment)
-            failed = pending is not None and pending.request.is_error_response(
+            has_failed = pending is not None and pending.request.is_error_response(
                 rewritten if pending.rewrites else fragment
             )
         if self._in_pending_response and not self._response_frames.remaining_bytes:
-            self._on_response_complete(failed=failed)
+            self._on_response_complete(failed=has_failed)
 
     def _on_response_complete(self, *, failed: bool) -> None:
         self.command_timer.on_response(failed=failed)

@@ -1,7 +1,8 @@
 """The schemas of the Kafka messages that the proxy reads or changes, in all versions up to Kafka 4.2.
 
-The fields follow https://kafka.apache.org/protocol#protocol_messages, under shorter names. In the tables, `F(name,
-kind, since, until)` defines a field, and an integer kind is a size in bytes.
+The fields follow https://kafka.apache.org/protocol#protocol_messages, some under shorter names. In the tables, `F(name,
+kind, since, until)` defines a field that exists from version `since` to version `until`. If `kind` is a number, the
+field is an integer of that many bytes. Version 99 stands for "all later versions".
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _REQUEST_HEADER: Final = struct.Struct(">hhih")  # API key, API version, correla
 _CLIENT_ID_OFFSET: Final = 14  # The size prefix and the fields above precede the client ID.
 _RESPONSE_HEADER_BYTES: Final = 8  # The size prefix and the correlation ID
 _FETCH_ERROR_OFFSET: Final = 12  # The response header and the throttle time precede the error code.
-_API_KEY_LIMIT: Final = 256  # Bytes with a higher key or version are not taken for a request header.
+_API_KEY_LIMIT: Final = 256  # A higher key or version means that the bytes are not a request header.
 _API_VERSION_LIMIT: Final = 64
 
 
@@ -91,8 +92,8 @@ PRODUCE: Final = Api(
             _ERROR,
             _optional_int("offset", 8),
             _optional_int("time", 8, 2),
-            _optional_int("start", 8, 5),
-            F("wrong", (F("index", 4), _nullable_string("message")), 8),
+            _optional_int("log_start_offset", 8, 5),
+            F("record_errors", (F("index", 4), _nullable_string("message")), 8),
             _nullable_string("message", 8),
         ),
         _throttle_field(1),
@@ -106,13 +107,18 @@ FETCH: Final = Api(
     request_schema=(
         F("replica", 4, until=14),
         F("wait", 4),
-        F("least", 4),
-        F("most", 4, 3),
+        F("min_bytes", 4),
+        F("max_bytes", 4, 3),
         F("isolation", 1, 4),
         F("session", 4, 7),
         F("epoch", 4, 7),
         _topics_field(
-            12, F("leader_epoch", 4, 9), F("offset", 8), F("last_epoch", 4, 12), F("start", 8, 5), F("most", 4)
+            12,
+            F("leader_epoch", 4, 9),
+            F("offset", 8),
+            F("last_epoch", 4, 12),
+            F("log_start_offset", 8, 5),
+            F("max_bytes", 4),
         ),
     ),
     response_schema=(
@@ -122,11 +128,11 @@ FETCH: Final = Api(
         _topics_field(
             12,
             _ERROR,
-            _optional_int("end", 8),
-            _optional_int("stable", 8, 4),
-            _optional_int("start", 8, 5),
-            F("aborted", (F("producer", 8), F("offset", 8)), 4),
-            _optional_int("preferred", 4, 11),
+            _optional_int("high_watermark", 8),
+            _optional_int("last_stable_offset", 8, 4),
+            _optional_int("log_start_offset", 8, 5),
+            F("aborted_transactions", (F("producer", 8), F("offset", 8)), 4),
+            _optional_int("preferred_replica", 4, 11),
             F("records", BYTES),
         ),
     ),
@@ -140,7 +146,7 @@ LIST_OFFSETS: Final = Api(
     request_schema=(
         F("replica", 4),
         F("isolation", 1, 2),
-        _topics_field(99, F("leader_epoch", 4, 4), F("time", 8), F("most", 4, until=0)),
+        _topics_field(99, F("leader_epoch", 4, 4), F("time", 8), F("max_offsets", 4, until=0)),
     ),
     response_schema=(
         _throttle_field(2),
@@ -184,7 +190,7 @@ METADATA: Final = Api(
                         F("offline", INT32_ARRAY, 5),
                     ),
                 ),
-                F("allowed", 4, 8),
+                F("authorized_operations", 4, 8),
             ),
         ),
     ),
@@ -201,12 +207,12 @@ OFFSET_COMMIT: Final = Api(
         F("member", STRING, 1),
         _nullable_string("instance", 7),
         F("retention", 8, 2, 4),
-        _topics_field(9, F("offset", 8), F("leader_epoch", 4, 6), F("time", 8, 1, 1), _nullable_string("note")),
+        _topics_field(9, F("offset", 8), F("leader_epoch", 4, 6), F("time", 8, 1, 1), _nullable_string("metadata")),
     ),
     response_schema=(_throttle_field(3), _topics_field(9, _ERROR)),
 )
 _COMMITTED_OFFSETS: Final = _topics_field(
-    9, _optional_int("offset", 8), _optional_int("leader_epoch", 4, 5), F("note", STRING), _ERROR
+    9, _optional_int("offset", 8), _optional_int("leader_epoch", 4, 5), F("metadata", STRING), _ERROR
 )
 _REQUESTED_TOPICS: Final = F("topics", (F("name", STRING, until=9), F("id", 16, 10), F("indexes", INT32_ARRAY)))
 OFFSET_FETCH: Final = Api(
@@ -267,9 +273,9 @@ JOIN_GROUP: Final = Api(
         _nullable_string("type", 7),
         F("protocol", STRING),
         F("leader", STRING),
-        F("skip", 1, 9),
+        F("skip_assignment", 1, 9),
         F("member", STRING),
-        F("members", (F("member", STRING), _nullable_string("instance", 5), F("about", BYTES))),
+        F("members", (F("member", STRING), _nullable_string("instance", 5), F("metadata", BYTES))),
     ),
 )
 HEARTBEAT: Final = Api(
@@ -370,7 +376,11 @@ _BENIGN_ERROR_CODES: Final = (0, 35, 79)
 """NONE, and the errors that are a normal step of a handshake: UNSUPPORTED_VERSION and MEMBER_ID_REQUIRED."""
 
 _ACKED_PRODUCE_PREFIXES: Final = [(prefix + b"\xff\xff", prefix + b"\0\1") for prefix in (b"", b"\xff\xff", b"\0\0")]
-"""The prefixes for versions without a transactional ID, with a null one, and with a compact null after empty tags."""
+"""The bytes that follow the client ID in a Produce request with acks -1 or 1.
+
+There is one pair for each encoding: before transactional IDs existed, with a null transactional ID, and in flexible
+versions, where empty tagged fields precede a compact null.
+"""
 
 
 class DecodedMessage(NamedTuple):
@@ -402,18 +412,18 @@ class RequestHeader(NamedTuple):
 
     def read(self, frame: bytes, schema: MessageSchema) -> DecodedMessage:
         """Decode the fields of `schema` from the start of the request's body."""
-        client_id_length = _REQUEST_HEADER.unpack_from(frame, 4)[3]
-        return self._read(frame, _CLIENT_ID_OFFSET + max(0, client_id_length), schema, tagged=True)
+        *_, client_id_length = _REQUEST_HEADER.unpack_from(frame, 4)
+        return self._read(frame, _CLIENT_ID_OFFSET + max(0, client_id_length), schema, has_header_tags=True)
 
     def read_response(self, frame: bytes, schema: MessageSchema) -> DecodedMessage:
         """Decode the fields of `schema` from the start of the response's body."""
         # The header of an ApiVersions response has no tagged fields, even in flexible versions.
-        return self._read(frame, _RESPONSE_HEADER_BYTES, schema, tagged=self.api is not API_VERSIONS)
+        return self._read(frame, _RESPONSE_HEADER_BYTES, schema, has_header_tags=self.api is not API_VERSIONS)
 
-    def _read(self, frame: bytes, offset: int, schema: MessageSchema, *, tagged: bool) -> DecodedMessage:
+    def _read(self, frame: bytes, offset: int, schema: MessageSchema, *, has_header_tags: bool) -> DecodedMessage:
         assert self.api is not None
         decoder = FieldDecoder(frame, offset, self.version, self.version >= self.api.first_flexible_version)
-        if tagged:
+        if has_header_tags:
             decoder.read_tagged_fields()
         body_offset = decoder.offset
         return DecodedMessage(decoder.read(schema), schema, body_offset, decoder)
@@ -440,10 +450,15 @@ class RequestHeader(NamedTuple):
     def encode_response(self, fields: FieldValues) -> bytes:
         """Return a complete response frame for this request."""
         assert self.api is not None
-        schema = F("number", 4), F("head", TAGGED_FIELDS), *self.api.response_schema, F("end", TAGGED_FIELDS)
+        schema = (
+            F("correlation_id", 4),
+            F("header_tags", TAGGED_FIELDS),
+            *self.api.response_schema,
+            F("body_tags", TAGGED_FIELDS),
+        )
         body = encode_fields(
             schema,
-            {**fields, "number": self.correlation_id},
+            {**fields, "correlation_id": self.correlation_id},
             self.version,
             self.version >= self.api.first_flexible_version,
         )
@@ -507,6 +522,7 @@ def _acked_produce_prefixes(version: int) -> tuple[bytes, bytes]:
 
     Comparing them is eight times as fast as decoding the request.
     """
+    without_transaction_id, with_null_id, flexible_version_prefixes = _ACKED_PRODUCE_PREFIXES
     if version >= PRODUCE.first_flexible_version:
-        return _ACKED_PRODUCE_PREFIXES[2]
-    return _ACKED_PRODUCE_PREFIXES[1 if version >= 3 else 0]
+        return flexible_version_prefixes
+    return with_null_id if version >= 3 else without_transaction_id

@@ -3,6 +3,9 @@
 Client and server take turns: each command gets one response, and the first packet of a command has the sequence ID 0.
 An error can therefore be injected wherever a command starts. See
 https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html.
+
+UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O: they append
+commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -70,9 +73,9 @@ class PacketReader:
                     break
                 packet = ClientPacket(data[offset + 3], data[offset + _HEADER_BYTES : parsed_end])
                 self.remaining_bytes = size
-            consumed = min(self.remaining_bytes, len(data) - offset)
-            self.remaining_bytes -= consumed
-            offset += consumed
+            consumed_bytes = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed_bytes
+            offset += consumed_bytes
             yield RequestFragment(data[start:offset], packet)
         self.buffer = data[offset:]
 
@@ -121,6 +124,7 @@ class MySqlFilter(RequestResponseFilter):
             else:
                 self.observe_requests(data)
             return
+        # `data[4:5]` is the first byte of the payload, after the packet header.
         self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
         if self.command_timer.pending:
             # Rows are not parsed, so a command is timed until the first byte of its response.
@@ -129,7 +133,7 @@ class MySqlFilter(RequestResponseFilter):
             self._on_prepare_response(data)
 
     def _on_prepare_response(self, data: bytes) -> None:
-        """Remember the statement's ID if the response is COM_STMT_PREPARE_OK, a zero followed by that ID."""
+        """Remember the statement's ID if the response is COM_STMT_PREPARE_OK, which is a zero byte and then the ID."""
         sql = self._pending_prepare
         self._pending_prepare = None
         if sql is not None and len(data) >= 9 and data[4] == 0:
@@ -140,9 +144,9 @@ class MySqlFilter(RequestResponseFilter):
     def on_request_forwarded(self, request: ClientPacket) -> None:
         if not self._handshake_response_seen:
             self._handshake_response_seen = True
-            if unsupported_flags := int.from_bytes(request.payload[:4], "little") & (
-                _CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM
-            ):
+            capability_flags = int.from_bytes(request.payload[:4], "little")
+            unsupported_flags = capability_flags & (_CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM)
+            if unsupported_flags:
                 raise ProtocolError("unread_tls" if unsupported_flags & _CLIENT_SSL else "unread_compressed")
             self._awaits_login_result = True
         elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
@@ -174,7 +178,8 @@ class MySqlFilter(RequestResponseFilter):
             return None
         self.command_timer.on_request(statement_name(sql, mysql=True))
         if error[5:7] == _ER_LOCK_DEADLOCK:
-            # A deadlock rolls back the transaction, so the server has to do that as well.
+            # A real deadlock rolls back the transaction. Send ROLLBACK to the server, and replace its response with the
+            # error.
             self._replacement_response = error
             return _ROLLBACK_PACKET
         self.command_timer.on_response(failed=True)
@@ -182,7 +187,7 @@ class MySqlFilter(RequestResponseFilter):
         return b""
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
-        # A login is rejected only after the server has accepted it, since servers block hosts that abort too many.
+        # Reject a login only after the server has accepted it. Servers block hosts that abort too many logins.
         if self._awaits_login_result and data[4:5] == _OK and (error := self.injected_error("")) is not None:
             self._replacement_response = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
             self.close_mode = CloseMode.CLOSE

@@ -2,6 +2,9 @@
 
 The parsers find message boundaries, and read only the start of a client's statements and the server's errors. See
 https://www.postgresql.org/docs/current/protocol-message-formats.html.
+
+The *frontend* is the client, and the *backend* is the server. A *fragment* is a sequence of consecutive bytes that a
+reader yields.
 """
 
 from __future__ import annotations
@@ -19,7 +22,8 @@ _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
 _TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
 _ERROR_RESPONSE_TYPE: Final = ord("E")
 _LENGTH_BYTES: Final = 4
-_HEADER_BYTES: Final = 5  # The type and the length, which includes itself but not the type.
+# The type byte and the length field. The length counts its own field, but not the type.
+_HEADER_BYTES: Final = 5
 _BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
 READY_FOR_QUERY_HEADER: Final = b"Z\0\0\0\5"
 """A ReadyForQuery message without its last byte, the transaction status."""
@@ -81,15 +85,17 @@ class FrontendReader:
                     size = len(kind) + _read_length(data, offset + len(kind))
                 if kind not in _FRONTEND_TYPES:
                     raise ProtocolError
-                needed = min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
-                if not size or len(data) < offset + needed:
+                needed_bytes = (
+                    min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
+                )
+                if not size or len(data) < offset + needed_bytes:
                     break
-                message = FrontendMessage(kind, data[offset + header_size : offset + needed])
+                message = FrontendMessage(kind, data[offset + header_size : offset + needed_bytes])
                 self._awaits_startup = self._awaits_startup and not is_startup_message(message)
                 self.remaining_bytes = size
-            consumed = min(self.remaining_bytes, len(data) - offset)
-            self.remaining_bytes -= consumed
-            offset += consumed
+            consumed_bytes = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed_bytes
+            offset += consumed_bytes
             yield RequestFragment(data[start:offset], message)
         self.buffer = data[offset:]
 
@@ -103,7 +109,7 @@ class BackendFragment(NamedTuple):
 
 
 class BackendReader:
-    """Splits a server's byte stream into complete errors and everything else, which is not buffered."""
+    """Splits a server's byte stream into error messages and other data. Only errors are buffered until complete."""
 
     __slots__ = ("_remaining_bytes", "buffer")
 
@@ -135,9 +141,9 @@ class BackendReader:
             if is_error and offset > start:
                 yield BackendFragment(data[start:offset], False)
                 start = offset
-            consumed = min(self._remaining_bytes, len(data) - offset)
-            self._remaining_bytes -= consumed
-            offset += consumed
+            consumed_bytes = min(self._remaining_bytes, len(data) - offset)
+            self._remaining_bytes -= consumed_bytes
+            offset += consumed_bytes
             if is_error:
                 yield BackendFragment(data[start:offset], True)
                 start = offset

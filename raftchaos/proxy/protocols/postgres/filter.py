@@ -1,9 +1,12 @@
 """The protocol filter for PostgreSQL, which makes statements fail with a chosen error.
 
 The filter does not imitate a failure, but causes a real one. It replaces the statement with an invalid one that
-contains a unique *marker*. The server quotes the marker in its ErrorResponse, and the filter exchanges that response
-for the fault's error. The server itself thus aborts the transaction, skips the rest of a pipeline and reports the
+contains a unique *marker*. The server quotes the marker in its ErrorResponse, and the filter replaces that response
+with the fault's error. The server itself thus aborts the transaction, skips the rest of a pipeline and reports the
 correct transaction status. See https://www.postgresql.org/docs/current/protocol-flow.html.
+
+A *toxic* is the state and behavior of one fault on one connection. The *frontend* is the client, and the *backend* is
+the server. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -71,7 +74,8 @@ class PostgresFilter(RequestResponseFilter):
         self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
         # The SQL text and short name of each prepared statement, least recently used first.
         self._prepared_statements: dict[bytes, tuple[bytes, str]] = {}
-        # The short name under which the next Sync is timed. It is None after a COPY, which was timed at its own Sync.
+        # The name under which the statistics record the statements up to the next Sync. It is None after a COPY,
+        # because the COPY was recorded at an earlier Sync.
         self._bound_name: str | None = ""
         self._response_failed = False  # Whether the current response contains an error.
         self._errors_by_marker: dict[int, bytes] = {}  # The errors to send in place of those that quote a marker.
@@ -118,9 +122,9 @@ class PostgresFilter(RequestResponseFilter):
 
     def _set_backend_parsing(self, now: float, out: list[Command], *, enabled: bool) -> None:
         """Start or stop parsing the server's messages, and relay any bytes that were buffered."""
-        buffered = b"" if self._backend_reader is None else self._backend_reader.buffer
+        buffered_data = b"" if self._backend_reader is None else self._backend_reader.buffer
         self._backend_reader = BackendReader() if enabled else None
-        self.pipeline.emit(DOWNSTREAM, None, buffered, now, out)
+        self.pipeline.emit(DOWNSTREAM, None, buffered_data, now, out)
 
     # ---- Tracking
 
@@ -174,18 +178,18 @@ class PostgresFilter(RequestResponseFilter):
         after the last statement.
         """
         if kind == b"B":  # Bind
-            key = body.split(b"\0", 2)[1] if b"\0" in body else b""
-            if (prepared := self._prepared_statements.pop(key, None)) is not None:
-                self._prepared_statements[key] = prepared
-            self._bound_name = OTHER_OPERATIONS if prepared is None else prepared[1]
+            prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
+            if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
+                self._prepared_statements[prepared_name] = sql_and_name
+            self._bound_name = OTHER_OPERATIONS if sql_and_name is None else sql_and_name[1]
         elif kind == b"S":  # Sync
             if self._bound_name is not None:
                 self.command_timer.on_request(self._bound_name)
             self._bound_name = ""
         elif kind == b"P":  # Parse
-            key, _, remainder = body.partition(b"\0")
+            prepared_name, _, remainder = body.partition(b"\0")
             sql = remainder.partition(b"\0")[0]
-            self._prepared_statements[key] = sql, statement_name(sql)
+            self._prepared_statements[prepared_name] = sql, statement_name(sql)
             if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
                 del self._prepared_statements[next(iter(self._prepared_statements))]
         elif kind in b"QF":  # Query or FunctionCall
@@ -215,13 +219,14 @@ class PostgresFilter(RequestResponseFilter):
             sql = request.body.partition(b"\0")[0]
         elif request.kind == b"B":
             portal, _, remainder = request.body.partition(b"\0")
-            sql = self._prepared_statements.get(remainder.partition(b"\0")[0], (b"", ""))[0]
+            prepared_name, _, _ = remainder.partition(b"\0")
+            sql, _ = self._prepared_statements.get(prepared_name, (b"", ""))
         else:
             return None
         if (
             self._backend_reader is None
             or self._skipping_until_sync
-            # Skipped statements never return their marker, so the number of markers needs a limit.
+            # The server never quotes the marker of a statement that it skips, so entries could pile up.
             or len(self._errors_by_marker) >= limits.MAX_PIPELINED_REQUESTS
             or not sql
             # Failing the Bind of a COMMIT would leave the transaction open, unlike a real failed COMMIT.
@@ -244,7 +249,8 @@ class PostgresFilter(RequestResponseFilter):
     def _rewrite_state_query(self, request: FrontendMessage) -> bytes | None:
         """Return the message to send in place of a query about the server's state, or None to keep the query.
 
-        A named prepared statement is never replaced, because it would keep its false result after the fault.
+        A named prepared statement is never replaced, because it would still return the false result after the fault has
+        been reverted.
         """
         if request.kind not in (b"Q", b"P") or not postgres_codec.has_complete_body(request):
             return None
@@ -262,7 +268,7 @@ class PostgresFilter(RequestResponseFilter):
         )
 
     def _toggle_standby(self) -> bytes:
-        """Toggle the reported role, and return the ParameterStatus that announces it before a ReadyForQuery."""
+        """Switch between reporting a primary and a standby, and return the ParameterStatus message that says so."""
         self._reported_standby = not self._reported_standby
         return postgres_codec.encode_parameter_status(b"in_hot_standby", b"on" if self._reported_standby else b"off")
 
@@ -282,9 +288,8 @@ class PostgresFilter(RequestResponseFilter):
             and self._reported_standby != self._should_report_standby()
         ):
             self._forward_replacing_errors(self._backend_reader, data[:-_READY_FOR_QUERY_BYTES], now, out)
-            self.pipeline.emit(
-                DOWNSTREAM, None, self._toggle_standby() if self._backend_reader.at_message_boundary else b"", now, out
-            )
+            status_message = self._toggle_standby() if self._backend_reader.at_message_boundary else b""
+            self.pipeline.emit(DOWNSTREAM, None, status_message, now, out)
             data = data[-_READY_FOR_QUERY_BYTES:]
         self._forward_replacing_errors(self._backend_reader, data, now, out)
         if not (self._errors_by_marker or self.toxics or self._reported_standby):
@@ -296,7 +301,7 @@ class PostgresFilter(RequestResponseFilter):
         markers = [_MARKER.search(fragment.data) if fragment.is_error else None for fragment in fragments]
         for fragment, marker, next_marker in zip(fragments, markers, [*markers[1:], None], strict=False):
             output = fragment.data
-            if next_marker and next_marker[2]:
+            if next_marker and next_marker[2]:  # Group 2 is the suffix "_commit".
                 # The client must not see the result of the ROLLBACK that replaced its COMMIT.
                 output = output.removesuffix(_ROLLBACK_COMPLETE)
             error = self._errors_by_marker.pop(int(marker[1]), None) if marker else None

@@ -1,5 +1,7 @@
 """Rewriting of the server addresses that Redis Cluster nodes and Redis Sentinel announce.
 
+Each address is replaced with that of the server's proxy, so that clients do not bypass the proxies.
+
 A value that an application has stored may look like an address. The rewriter therefore pairs replies with commands, and
 changes only the replies to *topology queries* such as CLUSTER SLOTS, as well as redirections and Sentinel events. It
 finds the addresses with regular expressions, so it needs no memory beyond the reply itself.
@@ -61,10 +63,11 @@ def _replace_fields(data: bytes, values: dict[bytes, bytes]) -> bytes:
     """Replace the values of the named fields, keeping their RESP types. Empty values stay empty."""
 
     def replace_field(match: re.Match[bytes]) -> bytes:
-        value = values.get(match[2])
-        if value is None or not (match[3] or match[4]):
+        encoded_name, name, integer_value, string_value = match.groups()
+        value = values.get(name)
+        if value is None or not (integer_value or string_value):
             return match[0]
-        return match[1] + (b":%s\r\n" % value if match[3] else _encode_bulk(value))
+        return encoded_name + (b":%s\r\n" % value if integer_value else _encode_bulk(value))
 
     return _ADDRESS_FIELD.sub(replace_field, data)
 
@@ -73,7 +76,10 @@ def _rewrite_server_fields(reply: bytes, map_address: AddressMapper) -> bytes:
     """Rewrite servers that are described by named fields, as in CLUSTER SHARDS and Sentinel's lists."""
 
     def rewrite_server(match: re.Match[bytes]) -> bytes:
-        fields = {field[2]: field[3] or field[4] for field in _ADDRESS_FIELD.finditer(match[0])}
+        fields = {
+            name: number or text
+            for _, name, number, text in (field.groups() for field in _ADDRESS_FIELD.finditer(match[0]))
+        }
         hosts = (fields.get(name) for name in (b"endpoint", b"ip", b"master-host"))
         host = next((candidate for candidate in hosts if candidate and candidate != b"?"), b"")
         port = fields.get(b"port") or fields.get(b"tls-port") or fields.get(b"master-port") or b""
@@ -90,7 +96,7 @@ def _rewrite_server_fields(reply: bytes, map_address: AddressMapper) -> bytes:
 
 
 def _rewrite_instance_name(name: bytes, port: bytes, new_host: bytes, new_port: bytes) -> bytes:
-    """Update a name that is an address, which is how Sentinel names replicas."""
+    """Return an instance's name with the new address if the name is an address. Sentinel names replicas that way."""
     if not name.endswith(b":" + port):
         return name
     return (b"[%s]:%s" if b":" in new_host else b"%s:%s") % (new_host, new_port)
@@ -100,9 +106,10 @@ def _rewrite_cluster_slots(reply: bytes, map_address: AddressMapper) -> bytes:
     """Rewrite a reply to CLUSTER SLOTS."""
 
     def rewrite_owner(match: re.Match[bytes]) -> bytes:
-        host, port = _map_encoded_address(match[2] or b"", match[3], map_address)
-        metadata = _replace_fields(match[5], {b"ip": host, b"hostname": host})
-        return b"%s%s:%s\r\n%s%s" % (match[1], _encode_bulk(host), port, match[4], metadata)
+        array_header, old_host, old_port, node_id, old_metadata = match.group(1, 2, 3, 4, 5)
+        host, port = _map_encoded_address(old_host or b"", old_port, map_address)
+        metadata = _replace_fields(old_metadata, {b"ip": host, b"hostname": host})
+        return b"%s%s:%s\r\n%s%s" % (array_header, _encode_bulk(host), port, node_id, metadata)
 
     return _SLOT_OWNER.sub(rewrite_owner, reply)
 
@@ -111,17 +118,18 @@ def _rewrite_cluster_nodes(reply: bytes, map_address: AddressMapper) -> bytes:
     """Rewrite a reply to CLUSTER NODES or CLUSTER REPLICAS, which has one line for each node."""
 
     def rewrite_node(match: re.Match[bytes]) -> bytes:
-        if not int(match[3]):  # The node has no address.
+        node_id, old_host, old_port, bus_port, hostname = match.groups(b"")
+        if not int(old_port):  # The node has no address.
             return match[0]
-        host, port = _map_encoded_address(match[2], match[3], map_address)
-        hostname = match[5] or b""
+        host, port = _map_encoded_address(old_host, old_port, map_address)
         if hostname and b"=" not in hostname:
             hostname = b"," + host
-        return b"%s%s:%s%s%s" % (match[1], host, port, match[4] or b"", hostname)
+        return b"%s%s:%s%s%s" % (node_id, host, port, bus_port, hostname)
 
     def rewrite_text(match: re.Match[bytes]) -> bytes:
-        lines, count = _NODE_LINE.subn(rewrite_node, match[2])
-        return _encode_bulk(lines, match[1]) if count else match[0]
+        type_byte, text = match.groups()
+        lines, node_count = _NODE_LINE.subn(rewrite_node, text)
+        return _encode_bulk(lines, type_byte) if node_count else match[0]
 
     return _TEXT_REPLY.sub(rewrite_text, reply)
 
@@ -129,35 +137,39 @@ def _rewrite_cluster_nodes(reply: bytes, map_address: AddressMapper) -> bytes:
 def _rewrite_primary_address(reply: bytes, map_address: AddressMapper) -> bytes:
     """Rewrite a reply to SENTINEL GET-MASTER-ADDR-BY-NAME."""
     match = _HOST_PORT_ARRAY.fullmatch(reply)
-    return (
-        reply
-        if match is None
-        else b"*2\r\n" + b"".join(map(_encode_bulk, _map_encoded_address(match[1], match[2], map_address)))
-    )
+    if match is None:
+        return reply
+    old_host, old_port = match.groups()
+    host, port = _map_encoded_address(old_host, old_port, map_address)
+    return b"*2\r\n" + _encode_bulk(host) + _encode_bulk(port)
 
 
 def _rewrite_unsolicited(reply: bytes, map_address: AddressMapper) -> bytes:
     """Rewrite a redirection or a Sentinel event, and return any other reply unchanged."""
     if match := _REDIRECTION.fullmatch(reply):
-        return b"%s%s:%s\r\n" % (match[1], *_map_encoded_address(match[2], match[3], map_address))
+        prefix, old_host, old_port = match.groups()
+        return b"%s%s:%s\r\n" % (prefix, *_map_encoded_address(old_host, old_port, map_address))
     if (match := _SENTINEL_EVENT.fullmatch(reply)) is None:
         return reply
+    prefix, channel, old_payload = match.groups()
 
     def rewrite_instance(instance: re.Match[bytes]) -> bytes:
-        host, port = _map_encoded_address(instance[3], instance[4], map_address)
-        return b"%s%s %s %s" % (instance[1], _rewrite_instance_name(instance[2], instance[4], host, port), host, port)
+        instance_type, name, old_host, old_port = instance.groups()
+        host, port = _map_encoded_address(old_host, old_port, map_address)
+        return b"%s%s %s %s" % (instance_type, _rewrite_instance_name(name, old_port, host, port), host, port)
 
-    if match[2] == b"+switch-master" and (switch := _SWITCH_MASTER_DETAILS.fullmatch(match[3])):
+    if channel == b"+switch-master" and (switch := _SWITCH_MASTER_DETAILS.fullmatch(old_payload)):
+        primary_name, from_host, from_port, to_host, to_port = switch.groups()
         payload = b" ".join(
             (
-                switch[1],
-                *_map_encoded_address(switch[2], switch[3], map_address),
-                *_map_encoded_address(switch[4], switch[5], map_address),
+                primary_name,
+                *_map_encoded_address(from_host, from_port, map_address),
+                *_map_encoded_address(to_host, to_port, map_address),
             )
         )
     else:
-        payload = _INSTANCE_DETAILS.sub(rewrite_instance, match[3])
-    return reply if payload == match[3] else match[1] + _encode_bulk(payload)
+        payload = _INSTANCE_DETAILS.sub(rewrite_instance, old_payload)
+    return reply if payload == old_payload else prefix + _encode_bulk(payload)
 
 
 _TOPOLOGY_QUERIES: Final[dict[tuple[str, str], ReplyRewrite]] = {
@@ -171,7 +183,7 @@ _TOPOLOGY_QUERIES: Final[dict[tuple[str, str], ReplyRewrite]] = {
     },
 }
 _UNPAIRED_REPLY_COMMANDS: Final = frozenset(
-    {"monitor", "sync", "psync", *(f"{kind}{un}subscribe" for kind in ("", "p", "s") for un in ("", "un"))}
+    {"monitor", "sync", "psync", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe"}
 )
 """Commands after which replies no longer pair up with commands. The same holds for CLIENT REPLY."""
 _INSPECTED_COMMANDS: Final = frozenset(
@@ -227,17 +239,17 @@ class RedisAddressRewriter(AddressRewriter):
             self._reply_count += 1
             return data
         output = []
-        consumed = 0
+        consumed_bytes = 0
         try:
             for fragment in reader.feed(data):
-                consumed += len(fragment.data)
+                consumed_bytes += len(fragment.data)
                 output.append(
                     self._on_reply_fragment(fragment.data, is_last=fragment.is_last, is_push=fragment.is_push)
                 )
         except ProtocolError:
             self._reply_reader = None
             self.report_problem("a server sent an invalid Redis reply, so its client may see the real addresses")
-            output += self.flush(), data[consumed:]
+            output += self.flush(), data[consumed_bytes:]
         return b"".join(output)
 
     def _on_reply_fragment(self, data: bytes, *, is_last: bool, is_push: bool) -> bytes:
@@ -270,19 +282,21 @@ class RedisAddressRewriter(AddressRewriter):
 
     def _may_answer_query(self) -> bool:
         """Return whether the current reply may belong to the oldest pending topology query."""
-        return bool(self._pending_queries) and (
-            not self._replies_are_paired or self._pending_queries[0][0] == self._reply_count
-        )
+        if not self._pending_queries:
+            return False
+        command_position, _ = self._pending_queries[0]
+        return not self._replies_are_paired or command_position == self._reply_count
 
     def _rewrite_reply(self, reply: bytes) -> bytes:
         if self._may_answer_query() and reply[:1] != b">":
-            rewrite = self._pending_queries[0][1]
+            _, rewrite = self._pending_queries[0]
             servers: dict[HostPort, HostPort] = {}
             # The first pass only collects the addresses.
             rewrite(reply, lambda server: servers.setdefault(server, server))
             if not self._replies_are_paired and (servers or reply.startswith(_EMPTY_REPLY_PREFIXES)):
                 self._pending_queries.popleft()
             if servers:
-                # Mapping them in sorted order gives the same cluster the same ports every time.
-                return rewrite(reply, {server: self.map_address(server) for server in sorted(servers)}.__getitem__)
+                # With the servers sorted, each server of a cluster gets the same proxy port every time.
+                proxy_addresses = {server: self.map_address(server) for server in sorted(servers)}
+                return rewrite(reply, proxy_addresses.__getitem__)
         return _rewrite_unsolicited(reply, self.map_address) if len(reply) <= _MAX_UNSOLICITED_BYTES else reply

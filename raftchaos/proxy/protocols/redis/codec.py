@@ -2,6 +2,9 @@
 
 Only lengths and the first two words of a command are read, so large values cost little and are never buffered. See
 https://redis.io/docs/latest/develop/reference/protocol-spec/.
+
+RESP is Redis' serialization protocol. The parsers yield *fragments*, which are consecutive bytes of one command or
+reply.
 """
 
 from __future__ import annotations
@@ -125,9 +128,9 @@ class CommandReader:
                 self.remaining_bytes = _parse_length(data[offset + 1 : end]) + 2
                 offset = end + 1
                 self._remaining_arguments -= 1
-            consumed = min(self.remaining_bytes, len(data) - offset)
-            self.remaining_bytes -= consumed
-            offset += consumed
+            consumed_bytes = min(self.remaining_bytes, len(data) - offset)
+            self.remaining_bytes -= consumed_bytes
+            offset += consumed_bytes
             if self.remaining_bytes:
                 return offset, False
         return offset, True
@@ -174,9 +177,9 @@ class ReplyReader:
         offset = 0
         while offset < len(data):
             if self.remaining_bytes:
-                consumed = min(self.remaining_bytes, len(data) - offset)
-                self.remaining_bytes -= consumed
-                offset += consumed
+                consumed_bytes = min(self.remaining_bytes, len(data) - offset)
+                self.remaining_bytes -= consumed_bytes
+                offset += consumed_bytes
                 if self.remaining_bytes:
                     break
             else:
@@ -209,8 +212,7 @@ class ReplyReader:
             self.remaining_bytes = count + 2 if count >= 0 else 0
         elif kind in _SEQUENCE_TYPES:
             self._remaining_values += max(0, count)
-        # A map has a key and a value for each entry.
-        elif kind == b"%":
+        elif kind == b"%":  # A map has a key and a value for each entry.
             self._remaining_values += 2 * count
         elif kind == b"|":  # An attribute is a map that precedes the value it describes.
             self._remaining_values += 2 * count + 1

@@ -1,8 +1,12 @@
 """The protocol filter for Redis, which pairs replies with commands and injects error replies.
 
-A command that a fault rejects never reaches the server, and its error is sent once all earlier commands have their
-replies. Within a transaction, the consequence is the same as on a real server: EXEC fails with EXECABORT and nothing is
-executed. To achieve that, the filter sends DISCARD in place of EXEC.
+A command that a fault rejects never reaches the server. Its error is sent after the replies to all earlier commands. If
+the command is part of a transaction, EXEC then fails with EXECABORT and nothing is executed, as on a real server. To
+achieve that, the filter sends DISCARD in place of EXEC.
+
+A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
+server, and DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to the list
+`out`.
 """
 
 from __future__ import annotations
@@ -24,7 +28,10 @@ _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
 _EXECABORT_PREVIOUS_ERRORS: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 _EXECABORT_PREFIX: Final = b"-EXECABORT Transaction discarded because of: "
 _MAX_QUEUED_COMMANDS: Final = 100
-"""The number of queued commands that are remembered, so that a fault that starts mid-transaction can reject them."""
+"""The limit on the commands of a transaction that are remembered.
+
+A fault that is injected in the middle of the transaction can then still reject them.
+"""
 _MAX_REWRITTEN_REPLY_BYTES: Final = 256 * 1024
 """The limit on a reply about the server's state that a fault rewrites. A reply to INFO has about 5 KB."""
 _MAX_NAME_LENGTH: Final = 33
@@ -73,7 +80,7 @@ class RedisFilter(RequestResponseFilter):
         self._command_reader = CommandReader()
         self._reply_reader = ReplyReader()
         super().__init__(pipeline, self._command_reader)
-        # The replies that the client is waiting for, in order. An integer stands for that many from the server.
+        # The replies that the client is waiting for, in order. An integer n stands for n ordinary server replies.
         self._expected_replies: deque[int | InjectedReply] = deque()
         self._transaction_failed: bool | None = None  # None outside a transaction.
         self._queued_commands: list[RedisCommand] = []  # The commands that were queued while no fault was active.
@@ -143,10 +150,10 @@ class RedisFilter(RequestResponseFilter):
         error = next(filter(None, map(self.injected_error, self._queued_commands)), None)
         return b"" if error is None else _EXECABORT_PREFIX + error[1:]
 
-    def _replace_fragment(self, injected: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
+    def _replace_fragment(self, injected_reply: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
         """Return the bytes that the client receives in place of a fragment of the server's reply."""
-        if injected.rewrite is None:
-            return injected.data if is_last else b""
+        if injected_reply.rewrite is None:
+            return injected_reply.data if is_last else b""
         self._reply_buffer += data
         if len(self._reply_buffer) > _MAX_REWRITTEN_REPLY_BYTES:
             raise ProtocolError
@@ -154,7 +161,7 @@ class RedisFilter(RequestResponseFilter):
             return b""
         reply = self._reply_buffer
         self._reply_buffer = b""
-        return injected.rewrite(reply)
+        return injected_reply.rewrite(reply)
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
         self.pipeline.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
@@ -162,36 +169,38 @@ class RedisFilter(RequestResponseFilter):
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
         # The output is collected so that replies that arrived together are sent together.
         output = []
-        length = 0
+        received_bytes = 0
         try:
             for fragment in self._reply_reader.feed(data):
-                expected = self._expected_replies[0] if self._expected_replies else 0
-                injected = expected if type(expected) is InjectedReply and not fragment.is_push else None
+                expected_reply = self._expected_replies[0] if self._expected_replies else 0
+                injected_reply = (
+                    expected_reply if type(expected_reply) is InjectedReply and not fragment.is_push else None
+                )
                 output.append(
                     fragment.data
-                    if injected is None
-                    else self._replace_fragment(injected, fragment.data, is_last=fragment.is_last)
+                    if injected_reply is None
+                    else self._replace_fragment(injected_reply, fragment.data, is_last=fragment.is_last)
                 )
-                length += len(fragment.data)
+                received_bytes += len(fragment.data)
                 if fragment.is_last and not fragment.is_push:
                     self._on_reply_complete(
-                        failed=fragment.is_error or (injected is not None and injected.rewrite is None)
+                        failed=fragment.is_error or (injected_reply is not None and injected_reply.rewrite is None)
                     )
                     output += self._take_injected_replies()
         finally:
-            self.forward(DOWNSTREAM, b"".join(output), now, out, length=length)
+            self.forward(DOWNSTREAM, b"".join(output), now, out, length=received_bytes)
 
     def _take_injected_replies(self) -> list[bytes]:
-        """Remove and return the injected replies at the front of the queue that wait for nothing from the server."""
+        """Remove and return the injected replies at the front of the queue that do not depend on a server reply."""
         replies = []
         while (
             self._expected_replies
-            and type(injected := self._expected_replies[0]) is InjectedReply
-            and not injected.replaces_reply
+            and type(injected_reply := self._expected_replies[0]) is InjectedReply
+            and not injected_reply.replaces_reply
         ):
             self._expected_replies.popleft()
             self.command_timer.on_response(failed=True)
-            replies.append(injected.data)
+            replies.append(injected_reply.data)
         return replies
 
     # ---- Connection state
@@ -199,7 +208,9 @@ class RedisFilter(RequestResponseFilter):
     def on_request_forwarded(self, request: RedisCommand) -> None:
         name = request.name
         if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
-            raise ProtocolError if name == "client" else ProtocolError(_SUBSCRIBED_COUNTER)
+            if name == "client":
+                raise ProtocolError
+            raise ProtocolError(_SUBSCRIBED_COUNTER)
         if name in _SUBSCRIPTION_COMMANDS:
             # In RESP2, published messages look like replies. In RESP3, the command gets no regular reply.
             raise ProtocolError(_SUBSCRIBED_COUNTER)
@@ -233,9 +244,9 @@ class RedisFilter(RequestResponseFilter):
         if not self._expected_replies:
             raise ProtocolError
         self.command_timer.on_response(failed=failed)
-        expected = self._expected_replies.popleft()
-        if type(expected) is int and expected > 1:
-            self._expected_replies.appendleft(expected - 1)
+        expected_reply = self._expected_replies.popleft()
+        if type(expected_reply) is int and expected_reply > 1:
+            self._expected_replies.appendleft(expected_reply - 1)
 
 
 def _display_name(name: bytes) -> str:

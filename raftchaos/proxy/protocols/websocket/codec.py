@@ -125,9 +125,9 @@ def _header_size(data: bytes, position: int) -> int | None:
 
 
 def close_frame(code: int, mask: bytes = b"") -> bytes:
-    """Return a Close frame with this status code. A frame sent as the client needs a four-byte `mask`."""
+    """Return a Close frame with this status code. A frame to the server needs a four-byte `mask`."""
     payload = struct.pack(">H", code)
     if not mask:
         return bytes([_FIN | CLOSE, len(payload)]) + payload
-    masked = bytes(byte ^ key for byte, key in zip(payload, mask, strict=False))
-    return bytes([_FIN | CLOSE, _MASKED | len(payload)]) + mask + masked
+    masked_payload = bytes(byte ^ key for byte, key in zip(payload, mask, strict=False))
+    return bytes([_FIN | CLOSE, _MASKED | len(payload)]) + mask + masked_payload

@@ -1,4 +1,8 @@
-"""The protocol filter for WebSocket (RFC 6455), which lets toxics act on frames after the opening handshake."""
+"""The protocol filter for WebSocket (RFC 6455), which lets toxics act on frames after the opening handshake.
+
+A *toxic* is the state and behavior of one fault on one connection. A *slice* is a sequence of consecutive bytes of one
+frame. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+"""
 
 from __future__ import annotations
 
@@ -56,9 +60,12 @@ class WebSocketFilter(ProtocolFilter):
             outputs = toxic.on_frame(
                 direction, frame_slice, (client_reader.at_frame_boundary, server_reader.at_frame_boundary)
             )
-            if len(outputs) != 1 or outputs[0][0] != direction:
+            if len(outputs) != 1:
                 return outputs
-            frame_slice = frame_slice._replace(data=outputs[0][1])
+            output_direction, output = outputs[0]
+            if output_direction != direction:
+                return outputs
+            frame_slice = frame_slice._replace(data=output)
         return [(direction, frame_slice.data)]
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
