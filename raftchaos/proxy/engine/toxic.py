@@ -186,10 +186,11 @@ class Toxic:
         """
         return [(direction, piece.data)]
 
-    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
+    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         """Return the action to apply to an HTTP/2 call, or None. Called once for each call.
 
-        If `fresh` is true, the call has not been forwarded yet, so the toxic may answer it or replace `call.head`.
+        If `can_intercept` is true, the call has not been forwarded yet, so the toxic may answer it or replace
+        `call.head`.
         """
         return None
 

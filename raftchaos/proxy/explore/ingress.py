@@ -308,7 +308,7 @@ class _EntryToxic(Toxic):
         self._entry.admit(exchange, now)
         return None
 
-    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
-        if fresh:
+    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+        if can_intercept:
             self._entry.admit(call, call.started_at)
         return None

@@ -154,8 +154,8 @@ class _TrialInjectorToxic(Toxic):
             self._sync_with_closing_toxic()
         return toxic.on_request(exchange, now)
 
-    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
-        if not fresh:
+    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+        if not can_intercept:
             return None
         if not call.is_grpc:
             self._injector.other_protocols += 1
@@ -163,7 +163,7 @@ class _TrialInjectorToxic(Toxic):
         self._injector.grpc_calls += 1
         faults = self._injector.faults_for(call)
         toxic = None if faults is None or faults.grpc is None else self._toxic_for(faults.grpc, call.started_at)
-        return None if toxic is None else toxic.on_call(call, fresh=True)
+        return None if toxic is None else toxic.on_call(call, can_intercept=True)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         toxic = exchange.trial_toxic

@@ -72,12 +72,12 @@ class GrpcToxic(Toxic):
         if kind != "skipped_http2":  # Other HTTP faults skip HTTP/2, but this fault acts on it.
             self.fault.effect.add(kind, count)
 
-    def on_call(self, call: Http2Stream, *, fresh: bool) -> StreamAction | None:
+    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         fault = self.fault
         if not call.is_grpc:
             fault.skip_unmatched()
             return None
-        if fault.action == "status" and not fresh:
+        if fault.action == "status" and not can_intercept:
             return None  # The service has already received the call, so it is too late to reply in its place.
         self._call_number += 1
         if not fault.selects_request(self._connection_number, self._call_number, self._client, call):

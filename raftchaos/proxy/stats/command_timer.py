@@ -57,8 +57,8 @@ class CommandTimer:
     def on_sent(self, now: float, *, all_responses: bool) -> None:
         """Record the latencies of the responses that are being sent to the client.
 
-        If `all_responses` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses that
-        arrived at the same time is recorded.
+        If `all_responses` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses
+        that arrived at the same time is recorded.
         """
         responses = self._unsent_responses
         if not responses:

@@ -167,7 +167,7 @@ class Http2Filter(ProtocolFilter):
                 for direction in DIRECTIONS:
                     self._release_due_frames(stream, direction, NEVER)
             self._offer_to_toxics(
-                stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], fresh=False
+                stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], can_intercept=False
             )
         self._emit_output(now, out)
         if not self._toxics and not self._modified:
@@ -175,15 +175,17 @@ class Http2Filter(ProtocolFilter):
                 self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
     @staticmethod
-    def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, fresh: bool) -> None:
+    def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, can_intercept: bool) -> None:
         """Give the stream the action of the first toxic that selects it, unless the stream already has an action.
 
         Args:
-            fresh: Whether the stream has not been forwarded to the server yet.
+            can_intercept: Whether the stream has not been forwarded to the server yet.
         """
         stream.offered_to_toxics = True
         if stream.action is None:
-            stream.action = next((action for toxic in toxics if (action := toxic.on_call(stream, fresh=fresh))), None)
+            stream.action = next(
+                (action for toxic in toxics if (action := toxic.on_call(stream, can_intercept=can_intercept))), None
+            )
             stream.messages_since_action = 0
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
@@ -256,7 +258,7 @@ class Http2Filter(ProtocolFilter):
         state = self._directions[direction]
         if direction == UPSTREAM and not stream.offered_to_toxics:
             original_head = stream.head
-            self._offer_to_toxics(stream, self._toxics, fresh=True)
+            self._offer_to_toxics(stream, self._toxics, can_intercept=True)
             if stream.head is not original_head:
                 pseudo_headers = [(name, value) for name, value in fields if name.startswith(b":")]
                 fields = [*pseudo_headers, *stream.head.headers]
