@@ -157,7 +157,7 @@ class Transaction:
             updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
         self.runs.put(run.id, updated)
         if status is RunStatus.REVERT_FAILED:
-            self.unreverted.put(run.id, updated)
+            self.unreverted_runs.put(run.id, updated)
         self._emit_run_status(updated, str(run.status))
         return updated
 

@@ -114,7 +114,7 @@ def told(sent: list[TaskSample]) -> list[tuple[SampleSource, tuple[tuple[int, in
 
 def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
+        await watching.submit(probe(source_nodes=SourcePolicy.TARGETS))
         await until(lambda: "t/0" in watching.asked, 1.0)
         for outcome in ("ok", "bad", "unknown"):
             watching.observer.on_probe_result("t/0", FAILURE_BY_OUTCOME[outcome], 1.0)
@@ -132,7 +132,7 @@ def test_each_answer_reaches_the_leader_at_once_and_once() -> None:
 
 def test_a_new_leader_hears_everything_again() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
+        await watching.submit(probe(source_nodes=SourcePolicy.TARGETS))
         for _ in range(5):
             watching.observer.on_probe_result("t/0", None, 1.0)
         await until(lambda: len(watching.heard["a"]) == 5, 1.0)
@@ -145,7 +145,7 @@ def test_a_new_leader_hears_everything_again() -> None:
 
 def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
+        await watching.submit(probe(source_nodes=SourcePolicy.TARGETS))
         log = watching.peers["b"].log
         send, log.send = log.send, lambda peer, message: True  # type: ignore[method-assign]
         watching.observer.on_probe_result("t/0", STATUS_503, 1.0)
@@ -162,7 +162,7 @@ def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
 
 def test_readings_wait_for_a_leader() -> None:
     async def scenario(watching: Watching) -> None:
-        await watching.submit(probe(asked_by=SourcePolicy.TARGETS))
+        await watching.submit(probe(source_nodes=SourcePolicy.TARGETS))
         watching.cluster.separate()
         await until(lambda: watching.peers["b"].log.status().leader is None, 10.0)
         watching.observer.on_probe_result("t/0", STATUS_503, 1.0)

@@ -68,9 +68,9 @@ def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
         "now": 100.0,
         "lease_epoch": 1,
         "lease_seconds_left": 2.5,
-        "replayed": True,
-        "clean": True,
-        "ready": True,
+        "log_replayed": True,
+        "earlier_faults_reverted": True,
+        "executor_ready": True,
         "local_runs": {} if here is None else {here.id: here},
         **fields,
     }
@@ -100,9 +100,9 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("not while halted", halted(view(PLANNED)), []),
     ("not while this node obeys a halt of its own", view(PLANNED, halted=True), []),
     ("not while stopping", view(PLANNED, stopping=True), []),
-    ("not before the executor is ready", view(PLANNED, ready=False), []),
-    ("not before what an earlier start left is reverted", view(PLANNED, clean=False), []),
-    ("not while the log is replayed", view(PLANNED, replayed=False), []),
+    ("not before the executor is ready", view(PLANNED, executor_ready=False), []),
+    ("not before what an earlier start left is reverted", view(PLANNED, earlier_faults_reverted=False), []),
+    ("not while the log is replayed", view(PLANNED, log_replayed=False), []),
     ("not that of another node", view(run(RunStatus.PLANNED, node="b", id=RUN._replace(node="b"))), []),
     ("a granted run is injected", view(GRANTED), [Start(RUN)]),
     ("in the lease under which the grant was seen", view(GRANTED, grant_epochs={RUN: 1}), [Start(RUN)]),
@@ -126,7 +126,11 @@ TABLE: list[tuple[str, View, list[object]]] = [
         view(run(RunStatus.GRANTED, incarnation=6)),
         [ReportFinished(RUN, INTERRUPTED, "peerRestarted")],
     ),
-    ("it is told once the reaper has reverted it", view(run(RunStatus.ACTIVE, incarnation=6), clean=False), []),
+    (
+        "it is told once the reaper has reverted it",
+        view(run(RunStatus.ACTIVE, incarnation=6), earlier_faults_reverted=False),
+        [],
+    ),
     (
         "with what it did",
         view(run(RunStatus.ACTIVE, incarnation=6), reverted={str(RUN): EFFECT}),
@@ -147,7 +151,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
         view(ACTIVE, here=ON, ended_early={str(RUN): "no"}),
         [Revert(RUN, RunStatus.FAILED, "no")],
     ),
-    ("a grant waits for the executor", view(GRANTED, ready=False), []),
+    ("a grant waits for the executor", view(GRANTED, executor_ready=False), []),
     ("and for a lease with some time left", view(GRANTED, lease_seconds_left=0.4), []),
     ("while halted it is over", halted(view(GRANTED)), [ReportFinished(RUN, INTERRUPTED, "halted")]),
     ("cancelled before it began", view(CANCELLED), [ReportFinished(RUN, INTERRUPTED, "cancelled")]),
@@ -167,7 +171,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("and a new one has begun", view(ACTIVE, here=ON, lease_epoch=2), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
     (
         "also while the log is replayed",
-        view(ACTIVE, here=ON, lease_seconds_left=0.0, replayed=False),
+        view(ACTIVE, here=ON, lease_seconds_left=0.0, log_replayed=False),
         [Revert(RUN, INTERRUPTED, "leaseEnded")],
     ),
     ("halted by the cluster", halted(view(ACTIVE, here=ON)), [Revert(RUN, INTERRUPTED, "halted")]),
@@ -228,9 +232,9 @@ def test_nothing_is_injected_into_a_target_that_something_else_may_still_be_on()
 
 
 def test_grants_of_a_lease_that_ended_between_two_looks_stay_over() -> None:
-    first = reconcile(view(GRANTED, ready=False))
+    first = reconcile(view(GRANTED, executor_ready=False))
     assert first.grant_epochs == {RUN: 1}
-    second = reconcile(view(GRANTED, ready=False, grant_epochs=first.grant_epochs, lease_epoch=3))
+    second = reconcile(view(GRANTED, executor_ready=False, grant_epochs=first.grant_epochs, lease_epoch=3))
     assert second.grant_epochs == {RUN: EXPIRED_EPOCH}
     third = reconcile(view(GRANTED, grant_epochs=second.grant_epochs, lease_epoch=3))
     assert Start(RUN) not in third.actions
@@ -290,9 +294,9 @@ def views(draw: st.DrawFn) -> View:
         here=here if draw(st.booleans()) else None,
         lease_epoch=draw(st.integers(0, 2)),
         lease_seconds_left=draw(st.sampled_from([0.0, 0.3, 2.0])),
-        replayed=draw(st.booleans()),
-        clean=draw(st.booleans()),
-        ready=draw(st.booleans()),
+        log_replayed=draw(st.booleans()),
+        earlier_faults_reverted=draw(st.booleans()),
+        executor_ready=draw(st.booleans()),
         halted=draw(st.booleans()),
         stopping=draw(st.booleans()),
         reverted=draw(st.sampled_from([{}, {str(RUN): EFFECT}])),

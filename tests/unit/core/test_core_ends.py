@@ -90,7 +90,7 @@ def test_to_cancel_a_task_twice_loses_nothing_that_was_seen() -> None:
 
 def test_a_task_that_needs_approval_waits_for_another_person() -> None:
     world = StateMachineDriver(1)
-    careful = orchestration(require_approval=True, steady_state=(probe(),), mandate=Impersonation("bob"))
+    careful = orchestration(require_approval=True, steady_state=(probe(),), impersonation=Impersonation("bob"))
     assert world.do(c.SubmitTask("t", careful), by="ada")["status"] == "awaitingApproval"
     world.answers["answers"] = PROBE_FAILED
     world.pass_time(60)

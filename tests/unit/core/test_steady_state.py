@@ -301,7 +301,7 @@ def test_silence_under_the_faults_is_no_pass() -> None:
 
 def test_a_probe_whose_only_node_is_lost_under_the_faults_is_no_pass() -> None:
     world = StateMachineDriver()
-    first = probe(asked_by=TargetRule(names=("n1",)), during=(ProbePhase.BEFORE, ProbePhase.CHAOS))
+    first = probe(source_nodes=TargetRule(names=("n1",)), during=(ProbePhase.BEFORE, ProbePhase.CHAOS))
     watched(world, first, steps=(step("long", 60.0),), targets=TargetRule(names=("n3",)))
     world.fail("n1")
     result = world.finish("t")

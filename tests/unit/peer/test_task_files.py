@@ -56,7 +56,7 @@ async def test_a_record_is_there_at_once_and_survives_a_restart(tmp_path: Path) 
     assert sum(one.requests for one in record.traffic) == 50
     assert await kept.start().read("t") == record
     assert await kept.files.read("never") is None
-    kept.run("unreported", reported=False)
+    kept.run("unreported", reporting_enabled=False)
     assert await kept.files.read("unreported") is None
 
 
