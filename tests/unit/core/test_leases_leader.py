@@ -126,14 +126,14 @@ def test_once_named_as_failed_a_node_is_not_answered_before_it_knows() -> None:
     assert leader.round() == []
     assert leader.due(105.4) == [NodeFailed(TERM, "n1", 3)]  # until it is applied
     leader.state = failed(index=7)
-    assert leader.ping(106.0, applied=6) is PingVerdict.FAILED
+    assert leader.ping(106.0, applied_index=6) is PingVerdict.FAILED
     assert leader.due(106.1) == []
-    assert leader.ping(106.5, applied=7) is PingVerdict.FAILED
+    assert leader.ping(106.5, applied_index=7) is PingVerdict.FAILED
     assert leader.due(106.6) == [NodeActive(TERM, "n1", 3)]
     assert leader.round() == []
     leader.state = cluster(node(failed_index=7))
     assert leader.due(106.7) == []
-    assert leader.ping(107.0, applied=8) is PingVerdict.WAITING
+    assert leader.ping(107.0, applied_index=8) is PingVerdict.WAITING
     assert leader.round() == [leader.seq]
 
 
@@ -161,7 +161,7 @@ def test_a_new_leader_makes_a_failed_node_active_once_it_knows() -> None:
     leader = Leader()
     leader.state = failed(index=7)
     assert leader.due(120.0) == []
-    assert leader.ping(120.1, applied=9) is PingVerdict.FAILED
+    assert leader.ping(120.1, applied_index=9) is PingVerdict.FAILED
     assert leader.due(120.2) == [NodeActive(TERM, "n1", 3)]
     leader.state = cluster(node())
     assert leader.due(120.3) == []
@@ -227,11 +227,11 @@ def test_a_node_that_still_reverts_is_given_the_time_to_give_up() -> None:
     leader.state = cluster(node(), runs=(run,))
     now = 100.0
     while now <= 100 + 30 + limits.REVERT_FAILURE_TIMEOUT + limits.MAX_RUN_OVERRUN:
-        assert leader.ping(now, reverting=[str(FIRST)]) is PingVerdict.WAITING
+        assert leader.ping(now, reverting_runs=[str(FIRST)]) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5
     leader.due(now)
-    assert leader.ping(now, reverting=[str(FIRST)]) is PingVerdict.STALLED
+    assert leader.ping(now, reverting_runs=[str(FIRST)]) is PingVerdict.STALLED
 
 
 def test_the_time_of_a_run_counts_from_when_this_leader_first_saw_it_live() -> None:
