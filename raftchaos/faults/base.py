@@ -1,11 +1,15 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one *target*, such as a process or a proxy. One fault of a run on one target is an
-*injection*, and its *effect* is a set of counters that record what it did. A fault may stay active only until the
-node's *lease* ends, which is given in seconds of CLOCK_BOOTTIME.
+A fault injects and reverts itself on one *target*, such as a process or a proxy. A *run* is one step of an experiment
+on one node, and an *injection* is one fault of a run on one target. The *effect* of an injection is a set of counters
+that record what it did.
 
-Leases, pulses (switching a fault on and off) and retries are handled by `raftchaos.faults.runtime.executor`, so a fault
-does not deal with them unless it opts in.
+A fault may stay active only until the node's *lease* ends, a deadline in seconds of CLOCK_BOOTTIME that the cluster
+keeps extending. The *executor* (`raftchaos.faults.runtime.executor`) handles leases, pulses (switching a fault on and
+off) and retries, so a fault does not deal with them unless it opts in.
+
+A *peer* is the raftchaos daemon on a node. Besides its main process, it has the *data plane*, which runs the proxies,
+and the *reaper*, a watchdog that reverts faults when the main process cannot.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ class NodeContext:
     proxies: tuple[str, ...]
     """The names of the node's proxies, sorted."""
     disarmed: tuple[str, ...] = ()
-    """The safety nets that the experiment disables, by their names in `raftchaos.model.spec.safety`."""
+    """The safety nets (protective checks) that the experiment disables. See `raftchaos.model.spec.safety`."""
     tls_passthrough_proxies: frozenset[str] = frozenset()
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
@@ -82,7 +86,7 @@ class Host:
 
     @property
     def owner_id(self) -> str:
-        """An ID of this peer, which tells its rules, cgroups and marks apart from those of other local peers."""
+        """An ID of this peer, which distinguishes its firewall rules and cgroups from those of other local peers."""
         return directory_id(self.data_dir)
 
 
@@ -134,7 +138,7 @@ class Fault(Protocol):
 
     @property
     def ends_targets(self) -> bool:
-        """Whether the fault terminates its targets on purpose, so that a run does not follow their replacements."""
+        """Whether the fault terminates its targets on purpose. If so, a run does not move to their replacements."""
         ...
 
     @property
@@ -151,7 +155,7 @@ class Fault(Protocol):
         ...
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
-        """Convert parameters from the Raft log into the object that `resolve`, `dry_run` and `inject` receive.
+        """Convert a task's stored parameters into the object that `resolve`, `dry_run` and `inject` receive.
 
         Raises:
             UsageError: If the parameters are invalid, which can happen if another release wrote them.
@@ -198,8 +202,8 @@ class Fault(Protocol):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Revert the fault on one target, and return its effect counters since the last `inject`.
 
-        The counters include `touched`, which is zero if the fault had no effect. This method is idempotent, and
-        succeeds if the target no longer exists. A one-shot fault only returns its counters.
+        The counter `touched` says how many things (such as packets or processes) the fault affected. This method is
+        idempotent, and succeeds if the target no longer exists. A one-shot fault only returns its counters.
 
         Raises:
             RaftchaosError: If the fault is still active.
@@ -286,7 +290,7 @@ class CatalogueFault(Generic[P]):
         return capabilities.unsupported_reason(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
-        """Convert parameters from the Raft log into this fault's parameter class. Raises `UsageError`."""
+        """Convert a task's stored parameters into this fault's parameter class. Raises `UsageError`."""
         try:
             return parse_model_or_raise(self._parameters, parameters)
         except InvalidDocument as error:

@@ -1,8 +1,9 @@
 """Starting, supervising and confining child processes.
 
-A peer often runs as root, so this package controls which code its children run and which privileges they keep. All
-processes are started through `spawn`, which trusts only programs that no other user can replace. Processes that handle
-untrusted input, such as the responses to probes, also confine themselves in a *sandbox*.
+A *peer* (the raftchaos daemon) often runs as root, so this package controls which code its children run and which
+privileges they keep. All processes are started through `spawn`, which trusts only programs that no other user can
+replace. Processes that handle untrusted input, such as responses from the services under test, also confine themselves
+in a *sandbox*.
 
 Modules:
 

@@ -1,7 +1,7 @@
 """Supervision of a helper process with which the main process communicates over a socket pair.
 
-The supervisors of the analyst (the process that records and analyzes metrics) and of the probe process derive from
-`ChildProcess`.
+The supervisors of the analyst (the process that records and analyzes metrics) and of the probe process (which checks
+the services under test) derive from `ChildProcess`.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class ChildProcess(ABC):
 
     @abstractmethod
     def _timeouts(self) -> tuple[int, float]:
-        """Return the seconds of silence after which the process is replaced, and the seconds that it gets to exit."""
+        """Return two timeouts in seconds: how long the process may be silent, and how long it may take to exit."""
 
     @abstractmethod
     def _create_receiver(self) -> Callable[[bytes], None]:
@@ -95,6 +95,14 @@ class ChildProcess(ABC):
         """Do periodic work. This is called every second while the process runs."""
 
     # ---- implementation
+
+    def _silence_timeout(self) -> int:
+        silence_timeout, _ = self._timeouts()
+        return silence_timeout
+
+    def _exit_timeout(self) -> float:
+        _, exit_timeout = self._timeouts()
+        return exit_timeout
 
     def _enqueue(self, data: bytes) -> None:
         if len(self._queue) >= self._max_queued:
@@ -125,11 +133,11 @@ class ChildProcess(ABC):
                 with contextlib.suppress(OSError):
                     parent_end.shutdown(socket.SHUT_RDWR)  # The process then saves its state and exits.
                 # A process that is still starting has nothing to save.
-                exit_timeout = self._timeouts()[1] if self._has_responded else 0.0
+                exit_timeout = self._exit_timeout() if self._has_responded else 0.0
                 await _wait_or_kill(process, exit_timeout)
 
     async def _communicate(self, sock: socket.socket) -> str:
-        """Read, write and watch for silence until one of the three ends, and return the reason."""
+        """Run the reader, the writer and the silence check until one of them ends, and return the reason."""
         loop = asyncio.get_running_loop()
         tasks = [
             loop.create_task(coroutine)
@@ -155,13 +163,13 @@ class ChildProcess(ABC):
         mistaken for silence of the child.
         """
         self._silent_seconds = 0
-        while self._silent_seconds < self._timeouts()[0]:
+        while self._silent_seconds < self._silence_timeout():
             await asyncio.sleep(1.0)
             self._silent_seconds += 1
             self._on_tick()
             if not self._should_run.is_set():
                 return "the process is no longer needed"
-        return f"the process was silent for {self._timeouts()[0]} s"
+        return f"the process was silent for {self._silence_timeout()} s"
 
     async def _write_loop(self, sock: socket.socket) -> None:
         loop = asyncio.get_running_loop()

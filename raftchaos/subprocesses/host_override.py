@@ -36,7 +36,7 @@ _CA_BUNDLE_VARIABLES: Final = (
     "GIT_SSL_CAINFO",
     "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH",
 )
-"""The environment variables through which clients with their own trust store accept another one."""
+"""The environment variables that point a client to a CA bundle other than its built-in one."""
 
 _CLONE_NEWNS: Final = 0x0002_0000  # From linux/sched.h.
 _CLONE_NEWUSER: Final = 0x1000_0000
@@ -137,7 +137,8 @@ def _override_hosts(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
 def _find_java_keystores() -> set[Path]:
     """Return the trust stores of all Java installations that a command could find."""
     homes = {Path(directory, "java").resolve().parent.parent for directory in os.get_exec_path()}
-    homes |= {Path(home) for home in [os.environ.get("JAVA_HOME")] if home}
+    if java_home := os.environ.get("JAVA_HOME"):
+        homes.add(Path(java_home))
     candidates = (home / lib_dir / "security/cacerts" for home in homes for lib_dir in ("lib", "jre/lib"))
     return {store.resolve() for store in candidates if os.path.isfile(store)}
 
@@ -204,7 +205,7 @@ def _check_resolution(host: str, address: str) -> None:
     """Raise HostEnvironmentError unless the host resolves to exactly this address."""
     resolved = set()
     with contextlib.suppress(OSError):
-        resolved = {str(address_info[4][0]).removeprefix("::ffff:") for address_info in socket.getaddrinfo(host, None)}
+        resolved = {str(ip).removeprefix("::ffff:") for *_, (ip, *_) in socket.getaddrinfo(host, None)}
     if resolved != {address}:
         actual = ", ".join(resolved) or "no address"
         raise HostEnvironmentError(

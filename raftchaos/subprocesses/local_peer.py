@@ -1,7 +1,7 @@
 """Peers that run as child processes on this machine, for the demo and the Python quick start.
 
-A peer's helper processes run in their own sessions and outlive the peer if it is killed. Each of them inherits a
-*mark*, a unique value in its environment, by which it can be found and stopped.
+A *peer* is the raftchaos daemon. Its helper processes run in their own sessions and outlive the peer if it is killed.
+Each of them inherits a *mark*, a unique value in its environment, by which it can be found and stopped.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ READY_TIMEOUT = 30.0
 STOP_TIMEOUT = 10.0
 HELPER_GRACE_SECONDS = 10.0  # Helpers get this long to exit after their peer, which allows for a busy machine.
 _POLL_INTERVAL_SECONDS = 0.02
-_MAX_STARTUP_SECONDS = 5.0  # A process of up to this age may still be in execve(2).
+_MAX_STARTUP_SECONDS = 5.0  # A process younger than this may still be in execve(2).
 _EXECVE_TIMEOUT_SECONDS = 1.0
 _KTHREADD_PID = 2  # The parent of all kernel threads, which have no environment.
 _LOG_TAIL_LENGTH = 2_000
@@ -56,7 +56,7 @@ def free_port() -> int:
 
 
 def new_mark(family: str = "") -> str:
-    """Return a new mark. `family` is an optional prefix, by which `find_marked` finds a whole group of marks."""
+    """Return a new mark. Marks with the same optional `family` prefix can be found together by `find_marked`."""
     suffix = secrets.token_hex(8)
     return f"{family}.{suffix}" if family else suffix
 
@@ -247,11 +247,11 @@ class PeerProcess(LoggedProcess):
         super().__init__(name, arguments, directory / f"{name}.log", family=family)
 
     async def wait_ready(self, *, timeout: float = READY_TIMEOUT) -> None:
-        """Wait until the peer has caught up, knows a leader and is registered. Raises HostEnvironmentError."""
+        """Wait until the peer has joined its cluster, is up to date and knows a leader. Raises HostEnvironmentError."""
         await self.wait_until_responding(self.listen, "/readyz", timeout=timeout)
 
     async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = HELPER_GRACE_SECONDS) -> list[int]:
-        """Stop the peer and its helpers, and remove the Unix socket that it leaves if it had to be killed."""
+        """Stop the peer and its helpers, and remove the Unix socket that a killed peer leaves behind."""
         stopped_pids = await super().stop(timeout=timeout, grace=grace)
         remove_stale_socket(self.listen)
         return stopped_pids

@@ -1,6 +1,7 @@
 """Safety checks for the executables in the plug-in directory, which experiments may run by name.
 
-The reaper imports this module, so it uses only the standard library.
+The *peer* is the raftchaos daemon. Its watchdog process, the reaper, imports this module, so the module uses only the
+standard library.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ def plugin_executable(folder: Path | None, name: str, *, for_owner: bool = False
     """
     if folder is None:
         raise Refused(
-            "this peer runs no commands of experiments, because it has no plug-in folder",
+            "this peer cannot run an experiment's commands, because it has no plug-in folder",
             hint="ask the peer's operator to start it with --plugins DIR",
         )
     problem = validate_executable(folder / name, for_owner=for_owner)
     if problem:
-        raise Refused(f"the command {name} is not run: {problem}", hint="correct its owner and permissions")
+        raise Refused(f"refusing to run the command {name}: {problem}", hint="correct its owner and permissions")
     return folder / name
 
 

@@ -1,4 +1,7 @@
-"""The sandbox for processes that handle untrusted input: those that run probes, hooks, loads and notifiers.
+"""The sandbox for processes that handle untrusted input, such as responses from the services under test.
+
+These are the children of the *peer* (the raftchaos daemon) that run probes (health checks), hooks, loads (generated
+traffic) and notifiers.
 
 Such a process gives up its privileges in two steps. After `drop_privileges`, it is an unprivileged user and can open
 only what any user can. After `seal`, it can use only the file descriptors that it already has. Anything that it needs
@@ -48,6 +51,7 @@ _PR_SET_NO_NEW_PRIVS = 38
 _LINUX_CAPABILITY_VERSION_3 = 0x2008_0522
 _SYS_LANDLOCK_CREATE_RULESET = 444
 _SYS_LANDLOCK_RESTRICT_SELF = 446
+_LANDLOCK_CREATE_RULESET_VERSION = 1
 _LANDLOCK_FILE_ACCESS_MASKS: Final = (0x1FFF, 0x3FFF, 0x7FFF, 0x7FFF, 0xFFFF)
 """The mask of all file access rights that Landlock can deny, for each ABI version from 1."""
 _LANDLOCK_NETWORK_ABI: Final = 4
@@ -63,10 +67,10 @@ def drop_privileges() -> Protections:
     """
     return _apply_protections(
         {
-            "a user of their own": _switch_to_sandbox_user,
-            "no capabilities": _drop_capabilities,
-            "no way to more rights": lambda: _prctl(_PR_SET_NO_NEW_PRIVS, 1),
-            "limits": _set_resource_limits,
+            "separate user": _switch_to_sandbox_user,
+            "dropped capabilities": _drop_capabilities,
+            "protection against privilege escalation": lambda: _prctl(_PR_SET_NO_NEW_PRIVS, 1),
+            "resource limits": _set_resource_limits,
         }
     )
 
@@ -80,7 +84,7 @@ def seal() -> Protections:
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
     return _apply_protections(
-        {"no files, ports and signals": _apply_landlock, "few system calls": seccomp.install_filter}
+        {"isolation of files, ports and signals": _apply_landlock, "system call filter": seccomp.install_filter}
     )
 
 
@@ -145,7 +149,7 @@ def _switch_to_sandbox_user() -> None:
     if os.geteuid() != 0:
         raise OSError(0, "the peer is not root, so sandboxed processes run as the peer's user")
     effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
-    if missing := [name for name, bit in _REQUIRED_CAPABILITIES.items() if not effective_capabilities >> bit & 1]:
+    if missing := [name for name, bit in _REQUIRED_CAPABILITIES.items() if not effective_capabilities & (1 << bit)]:
         raise OSError(0, f"the peer lacks {', '.join(missing)}")
     try:
         os.setgroups([])
@@ -183,7 +187,7 @@ def _set_resource_limits() -> None:
 def _apply_landlock() -> None:
     """Deny everything that this kernel's Landlock can deny, as a second line of defense behind seccomp."""
     libc = ctypes.CDLL(None, use_errno=True)
-    version = libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, 0, 1)
+    version = libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, 0, _LANDLOCK_CREATE_RULESET_VERSION)
     if version < 1:
         raise OSError(0, "this kernel has no Landlock")
     file_access = _LANDLOCK_FILE_ACCESS_MASKS[min(version, len(_LANDLOCK_FILE_ACCESS_MASKS)) - 1]

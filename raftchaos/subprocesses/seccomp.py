@@ -1,4 +1,4 @@
-"""The seccomp(2) filter of a sealed process, which is an allowlist of system calls.
+"""The seccomp(2) filter of a sandboxed process, which is an allowlist of system calls.
 
 The process can compute, wait, and use the connections that it was given. It cannot open files, start processes, send
 signals or connect. A call that is not listed fails with ENOSYS, as it would on an older kernel.
@@ -27,12 +27,14 @@ class _Architecture(NamedTuple):
 
 
 _ARCHITECTURES: Final = {"x86_64": _Architecture(0xC000003E, 0), "aarch64": _Architecture(0xC00000B7, 1)}
-_SYS_SECCOMP: Final = (317, 277)
+_SYS_SECCOMP: Final = (317, 277)  # On x86_64 and aarch64.
 _SECCOMP_SET_MODE_FILTER: Final = 1
 _SECCOMP_FILTER_FLAG_TSYNC: Final = 1
 
 _UNAVAILABLE: Final = -1
 """The placeholder for a system call that an architecture does not have."""
+_ALL_BITS: Final = 0xFFFF_FFFF
+"""The mask that compares a whole argument."""
 _MSG_FASTOPEN: Final = 0x2000_0000
 """A flag that must be denied, because sending with it can connect and disconnect a socket."""
 
@@ -53,11 +55,11 @@ ALLOWED_SYSCALLS: Final[Mapping[str, tuple[int, int, ArgumentConditions]]] = {
     "shutdown": (48, 210, ()),
     "getsockname": (51, 204, ()),
     "getpeername": (52, 205, ()),
-    "getsockopt": (55, 209, ((1, 0xFFFF_FFFF, (1,)),)),  # SOL_SOCKET
-    "setsockopt": (54, 208, ((1, 0xFFFF_FFFF, (1, 6)), (2, 0xFFFF_FFFF, (9, 1)))),  # SO_KEEPALIVE, TCP_NODELAY
-    "socketpair": (53, 199, ((0, 0xFFFF_FFFF, (1,)), (1, 0xF, (1,)))),  # Unix stream sockets only
-    "ioctl": (16, 29, ((1, 0xFFFF_FFFF, (0x5421, 0x5450, 0x5451)),)),  # FIONBIO, FIONCLEX, FIOCLEX
-    "fcntl": (72, 25, ((1, 0xFFFF_FFFF, (1, 2, 3, 4, 1030)),)),  # flags and duplication, but no signals
+    "getsockopt": (55, 209, ((1, _ALL_BITS, (1,)),)),  # SOL_SOCKET
+    "setsockopt": (54, 208, ((1, _ALL_BITS, (1, 6)), (2, _ALL_BITS, (9, 1)))),  # SO_KEEPALIVE, TCP_NODELAY
+    "socketpair": (53, 199, ((0, _ALL_BITS, (1,)), (1, 0xF, (1,)))),  # Unix stream sockets only
+    "ioctl": (16, 29, ((1, _ALL_BITS, (0x5421, 0x5450, 0x5451)),)),  # FIONBIO, FIONCLEX, FIOCLEX
+    "fcntl": (72, 25, ((1, _ALL_BITS, (1, 2, 3, 4, 1030)),)),  # flags and duplication, but no signals
     # waiting
     "futex": (202, 98, ()),
     "epoll_create1": (291, 20, ()),
@@ -130,19 +132,15 @@ def install_filter() -> None:
         struct.pack("HxxxxxxP", instruction_count, ctypes.addressof(program_buffer))
     )
     libc = ctypes.CDLL(None, use_errno=True)
-    if (
-        libc.syscall(
-            _SYS_SECCOMP[architecture.column], _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, sock_fprog
-        )
-        != 0
-    ):
+    seccomp_number = _SYS_SECCOMP[architecture.column]
+    if libc.syscall(seccomp_number, _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, sock_fprog) != 0:
         error_number = ctypes.get_errno()
         raise OSError(error_number, f"seccomp: {os.strerror(error_number)}")
 
 
 def _build_program(architecture: _Architecture) -> Iterator[bytes]:
     yield _instruction(_BPF_LOAD, _ARCH_OFFSET)
-    yield _instruction(_BPF_JUMP_IF_EQUAL, architecture.audit_arch, 1, 0)
+    yield _instruction(_BPF_JUMP_IF_EQUAL, architecture.audit_arch, jump_if_true=1)
     yield _instruction(_BPF_RETURN, _RET_KILL_PROCESS)  # Another architecture numbers its calls differently.
     yield _instruction(_BPF_LOAD, _SYSCALL_NUMBER_OFFSET)
     for *numbers, conditions in ALLOWED_SYSCALLS.values():
@@ -150,7 +148,7 @@ def _build_program(architecture: _Architecture) -> Iterator[bytes]:
         if number == _UNAVAILABLE:
             continue
         argument_checks = [instruction for condition in conditions for instruction in _check_argument(*condition)]
-        yield _instruction(_BPF_JUMP_IF_EQUAL, number, 0, len(argument_checks) + 1)
+        yield _instruction(_BPF_JUMP_IF_EQUAL, number, jump_if_false=len(argument_checks) + 1)
         yield from argument_checks
         yield _instruction(_BPF_RETURN, _RET_ALLOW)
     yield _instruction(_BPF_RETURN, _RET_ENOSYS)
@@ -164,7 +162,7 @@ def _check_argument(argument: int, mask: int, values: tuple[int, ...]) -> Iterat
     yield _instruction(_BPF_LOAD, _ARGUMENTS_OFFSET + _ARGUMENT_BYTES * argument)
     yield _instruction(_BPF_AND, mask)
     for index, value in enumerate(values):
-        yield _instruction(_BPF_JUMP_IF_EQUAL, value, len(values) - index, 0)
+        yield _instruction(_BPF_JUMP_IF_EQUAL, value, jump_if_true=len(values) - index)
     yield _instruction(_BPF_RETURN, _RET_ENOSYS)
 
 

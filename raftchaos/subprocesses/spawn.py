@@ -1,7 +1,7 @@
 """Safe spawning of processes.
 
-A user who owns the peer's working directory, or a directory in its `PATH`, must not be able to choose the code that
-runs as the peer's user. Therefore:
+The *peer* (the raftchaos daemon) often runs as root. Another user who owns its working directory, or a directory in its
+`PATH`, must not be able to choose the code that it runs. Therefore:
 
 - The processes of raftchaos run the same code (`python_command`) with the environment of the user who started the peer
   (`inherited_environment`).
@@ -9,8 +9,8 @@ runs as the peer's user. Therefore:
   environment variables (`minimal_environment`).
 - All processes run in `/` by default, and inherit only the file descriptors that are passed explicitly.
 
-A lint rule forbids `subprocess` and similar APIs in all other modules. The reaper imports this module, so it uses only
-the standard library.
+A lint rule forbids `subprocess` and similar APIs in all other modules. The reaper, a small watchdog process, imports
+this module, so the module uses only the standard library.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 Process = subprocess.Popen[bytes]
 
 _SYSTEM_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
-"""The directories that are trusted without a check, because their owner may be an unmapped id in a container."""
+"""The directories that are trusted without a check, because a container may not map their owner to root."""
 _SBIN_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/sbin", "/sbin")
 """The directories that are always searched, although most users do not have them in their `PATH`."""
 _PASSED_VARIABLES: Final = frozenset({"HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR"})
@@ -104,8 +104,8 @@ def sandbox_environment() -> dict[str, str]:
 def minimal_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return the environment for an external program, which never includes a raftchaos access token.
 
-    It holds the user, the locale, basic directories, the `RAFTCHAOS_*` variables that identify the process later, and
-    `extra`.
+    It holds the user, the locale, basic directories, the `RAFTCHAOS_*` variables by which raftchaos can find the
+    process again, and `extra`.
     """
     passed_variables = {
         name: value
@@ -268,7 +268,7 @@ def _search_path() -> tuple[str, ...]:
 def trusted_directories(path: str) -> tuple[str, ...]:
     """Return the directories of a `PATH` to which no other user can add a program, plus the `sbin` directories.
 
-    The result is cached, because only root and this user can change it.
+    Caching the result is safe, because only root and this user can change those directories.
     """
     trusted = [
         directory

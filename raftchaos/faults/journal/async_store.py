@@ -1,10 +1,11 @@
-"""The main process's asynchronous access to the undo journal.
+"""The main process's asynchronous access to the undo journal, the file that records how to revert each fault.
 
-A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on it, and
-reverted runs are marked done once the disk responds.
+The journal has a record for each *run* (one step of a task on this node). A *done mark* is the entry that says that a
+run was reverted, and stores its *effects*, the counters of what its faults did. The *epoch* counts how often another
+process has reverted runs, such as the *reaper*, which is the node's watchdog.
 
-A *done mark* is the entry that records that a run was reverted. The *epoch* counts how often another process has
-reverted runs without the main process.
+A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on that
+thread, and done marks are written once the disk responds.
 """
 
 from __future__ import annotations
@@ -44,10 +45,10 @@ class AsyncUndoJournal:
         self._contents = self._file.scan()
         self._epoch = self._file.epoch
         self.leftover_runs = frozenset(self._contents.unfinished)
-        """The runs that an earlier main process had left open when this one started."""
+        """The runs whose records were still open when this process started."""
         self._stalled_write: asyncio.Future[Any] | None = None
         """The write that was in progress when `mark_done` timed out."""
-        self._refreshing: asyncio.Future[bool] | None = None
+        self._current_refresh: asyncio.Future[bool] | None = None
         self._next_refresh_at = 0.0
         self._corruption: DataCorrupt | None = None
         self._pending_marks: dict[str, Effects] = {}
@@ -68,9 +69,9 @@ class AsyncUndoJournal:
         if self._corruption is not None:
             raise self._corruption
         loop = asyncio.get_running_loop()
-        if self._refreshing is None and loop.time() >= self._next_refresh_at:
-            self._refreshing = loop.run_in_executor(self._thread, self._refresh)
-            self._refreshing.add_done_callback(self._on_refreshed)
+        if self._current_refresh is None and loop.time() >= self._next_refresh_at:
+            self._current_refresh = loop.run_in_executor(self._thread, self._refresh)
+            self._current_refresh.add_done_callback(self._on_refreshed)
         return self._contents
 
     @property
@@ -86,7 +87,7 @@ class AsyncUndoJournal:
         return self._contents is not old_contents or self._epoch != old_epoch
 
     def _on_refreshed(self, refresh: asyncio.Future[bool]) -> None:
-        self._refreshing = None
+        self._current_refresh = None
         self._next_refresh_at = refresh.get_loop().time() + _REFRESH_INTERVAL_SECONDS
         if refresh.cancelled():
             return
@@ -100,17 +101,17 @@ class AsyncUndoJournal:
 
     @contextlib.asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
-        """Hold the journal's lock exclusively for the current task, with the cache up to date."""
+        """Hold the journal's lock for the current asyncio task, and bring the cache up to date."""
         async with self.exclusive_writer():
             await self._write_under_lock(lambda: None)
             yield
 
     @contextlib.asynccontextmanager
     async def exclusive_writer(self) -> AsyncIterator[None]:
-        """Make the current task this process's only writer. Its first write takes the journal's lock.
+        """Make the current asyncio task this process's only writer. Its first write takes the journal's lock.
 
-        If the task is canceled during a write, both locks are held until that write finishes, because concurrent writes
-        would corrupt the file.
+        If the task is canceled during a write, `_writer_lock` and the journal's lock are held until that write
+        finishes, because concurrent writes would corrupt the file.
         """
         await self._writer_lock.acquire()
         try:
@@ -195,7 +196,7 @@ class AsyncUndoJournal:
         self._writer_lock.release()
 
     async def _write_under_lock(self, write: Callable[[], object]) -> None:
-        """Take the lock if necessary and call `write`, in a single job because thread switches are slow."""
+        """Take the lock if necessary and call `write`. One job does both, because thread switches are slow."""
         deadline = self._clock.boot() + _LOCK_TIMEOUT_SECONDS
         while True:
             self._current_write = asyncio.get_running_loop().run_in_executor(self._thread, self._try_write, write)

@@ -1,7 +1,9 @@
 """A copy of the undo journal's open records outside the data directory.
 
-A user may empty the data directory after its peer was killed with active faults. The mirror lets the next start revert
-them anyway. The mirror is lost when the machine reboots, which also ends those faults.
+The undo journal has an *open record* for each run (one step of a task on this node) that is not yet reverted. A user
+may empty the data directory, and thus delete the journal, after the raftchaos peer was killed with active faults. The
+mirror lets the peer revert those faults anyway when it next starts. A reboot deletes the mirror, but also ends the
+faults.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class JournalMirror:
                 try:
                     records += parse_journal(file.read_bytes(), str(file)).unfinished.values()
                 except ValueError:
-                    continue  # Its peer was killed while writing it.
+                    continue  # The peer was killed while it was writing this file.
                 except UnsupportedFormat as error:
                     log.error("a fault may still be active: %s; %s", error, error.hint)
         return records

@@ -2,10 +2,12 @@
 
     python -m raftchaos.faults.journal.offline_revert --data-dir D --patience S
 
-A worker process does the work, because a process that is blocked on a disk cannot exit and would block the user's
-shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will report
-again. If the worker misses that deadline, the caller returns and the worker continues alone. `--patience` is the number
-of seconds for which failed reverts are retried.
+The journal has an *open record* for each run (one step of a task on this node) that is not yet reverted.
+
+The reverts happen in a separate worker process, because a process that is blocked on a disk cannot exit and would block
+the user's shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will
+report again. If the worker misses that deadline, the caller returns and the worker continues alone. `--patience` is the
+number of seconds for which failed reverts are retried.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ _STARTUP_TIMEOUT_SECONDS: Final = 10.0
 _PASS_TIMEOUT_SECONDS: Final = 10.0
 _DISK_TIMEOUT_SECONDS: Final = 3.0
 _LOCK_TIMEOUT_SECONDS: Final = 1.0
-"""After this time the worker reverts without the journal's lock, and again once it has the lock."""
+"""How long the worker waits for the journal's lock. It then reverts without the lock, and again once it has it."""
 _MAX_LOCK_ATTEMPTS: Final = 3
 _RETRY_DELAY_SECONDS: Final = 0.5
 
@@ -54,7 +56,7 @@ class OfflineRevertResult:
 
 
 def revert_all(data_dir: Path) -> OfflineRevertResult:
-    """Execute every open undo plan. A peer that uses the directory notices, and ends its runs as interrupted.
+    """Revert every open record. If a peer is using the directory, it then reports those runs as interrupted.
 
     Raises:
         NotFound: If the directory has no undo journal.
@@ -73,36 +75,42 @@ def revert_all(data_dir: Path) -> OfflineRevertResult:
     report = _read_last_report(worker)
     if "error" in report:
         raise getattr(errors, report["error"])(report["message"], hint=decode_hint(report))
-    if report.get("ended"):
+    if report.get("exit_code"):
+        command_without_retries = [*command[:-1], "0"]
         raise HostEnvironmentError(
-            f"the revert process ended with exit code {report['ended']}",
-            hint=f"to see its output, run: {shlex.join([*command[:-1], '0'])}",
+            f"the revert process ended with exit code {report['exit_code']}",
+            hint=f"to see its output, run: {shlex.join(command_without_retries)}",
         )
-    if "found" not in report:
+    if "runs" not in report:
         raise HostEnvironmentError(
             f"the undo journal in {data_dir} could not be read: its disk is not responding",
             hint="check the disk; the faults will end when the peer's lease expires",
         )
-    return OfflineRevertResult(tuple(run for run in report["found"] if run not in report["left"]), report["left"])
+    problem_by_run = report["problem_by_run"]
+    return OfflineRevertResult(tuple(run for run in report["runs"] if run not in problem_by_run), problem_by_run)
 
 
 def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
     """Return the worker's last report, once it has exited or has missed the deadline for its next one.
 
-    A report has `within` (seconds until the next report), `found` (all open runs) and `problem_by_run` (the problem of each
-    unfinished run). `ended` is added with the worker's exit code once it has exited.
+    A report has these keys:
+
+    - `next_report_seconds`: the time within which the next report is due.
+    - `runs`: all runs that had an open record.
+    - `problem_by_run`: the problem of each unfinished run.
+    - `exit_code`: added here once the worker has exited.
     """
     assert worker.stdout is not None
-    report: dict[str, Any] = {"within": _STARTUP_TIMEOUT_SECONDS}
+    report: dict[str, Any] = {"next_report_seconds": _STARTUP_TIMEOUT_SECONDS}
     with worker.stdout as pipe:
         # `select.select` cannot handle descriptors above 1023.
         partial_line = b""
         poller = select.poll()
         poller.register(pipe, select.POLLIN)
-        while poller.poll(report["within"] * 1000):
+        while poller.poll(report["next_report_seconds"] * 1000):
             data = os.read(pipe.fileno(), 65536)
             if not data:
-                report["ended"] = worker.wait()
+                report["exit_code"] = worker.wait()
                 break
             *lines, partial_line = (partial_line + data).split(b"\n")
             if lines:
@@ -115,10 +123,12 @@ def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
 # ---- the worker
 
 
-def _send_report(within: float, **fields: Any) -> None:
-    """Report progress, and promise the next report within `within` seconds."""
+def _send_report(next_report_seconds: float, **fields: Any) -> None:
+    """Report progress, and promise the next report within `next_report_seconds`."""
     with contextlib.suppress(OSError):  # The caller has stopped listening.
-        os.write(sys.stdout.fileno(), json.dumps({"within": within, **fields}).encode() + b"\n")
+        os.write(
+            sys.stdout.fileno(), json.dumps({"next_report_seconds": next_report_seconds, **fields}).encode() + b"\n"
+        )
 
 
 def _run_worker(data_dir: Path, timeout: float) -> None:
@@ -134,20 +144,22 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
     deadline = time.monotonic() + timeout
     lock_attempts_left = _MAX_LOCK_ATTEMPTS
     while True:
-        locked = journal.try_lock_for(_LOCK_TIMEOUT_SECONDS)
-        if not locked:
+        has_lock = journal.try_lock_for(_LOCK_TIMEOUT_SECONDS)
+        if not has_lock:
             lock_attempts_left -= 1
         records = journal.open_records()
         all_runs.update((record.run, None) for record in records)
         in_progress = dict.fromkeys(
             (record.run for record in records), "an undo step is still running, possibly blocked on disk I/O"
         )
-        _send_report(_PASS_TIMEOUT_SECONDS, found=list(all_runs), left=in_progress)
+        _send_report(_PASS_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=in_progress)
         still_active = reverter.undo(records)
         problems = dict(still_active)
-        if locked:
-            unmarked = dict.fromkeys(reverter.unmarked, "it is reverted; this will be recorded when the disk responds")
-            _send_report(_DISK_TIMEOUT_SECONDS, found=list(all_runs), left=problems | unmarked)
+        if has_lock:
+            unmarked = dict.fromkeys(
+                reverter.unmarked, "the run was reverted; this will be recorded when the disk responds"
+            )
+            _send_report(_DISK_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=problems | unmarked)
             problems |= _mark_done_and_unlock(journal, reverter)
         else:
             problems |= dict.fromkeys(
@@ -155,9 +167,11 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
             )
             reverter.require_second_pass()
         _send_report(
-            _RETRY_DELAY_SECONDS + _LOCK_TIMEOUT_SECONDS + _DISK_TIMEOUT_SECONDS, found=list(all_runs), left=problems
+            _RETRY_DELAY_SECONDS + _LOCK_TIMEOUT_SECONDS + _DISK_TIMEOUT_SECONDS,
+            runs=list(all_runs),
+            problem_by_run=problems,
         )
-        if (locked and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
+        if (has_lock and not still_active) or not lock_attempts_left or time.monotonic() >= deadline:
             return
         time.sleep(_RETRY_DELAY_SECONDS)
 
@@ -167,7 +181,7 @@ def _mark_done_and_unlock(journal: UndoJournal, reverter: Reverter) -> dict[str,
     try:
         reverter.mark_done()
     except HostEnvironmentError as error:
-        return dict.fromkeys(reverter.unmarked, f"it is reverted, but this could not be recorded: {error}")
+        return dict.fromkeys(reverter.unmarked, f"the run was reverted, but this could not be recorded: {error}")
     finally:
         journal.unlock()
     return {}

@@ -1,7 +1,12 @@
 """Executes undo plans, without help from the cluster or the main process.
 
-A plan is a list of idempotent steps in the form of plain data. A step succeeds if its target no longer exists. The
-reaper, the peer's startup and `raftchaos fault revert` use this module, so it is synchronous and has few dependencies.
+An *undo plan* is a list of idempotent steps, in the form of plain data, that revert faults. Each record of the undo
+journal holds one plan. A plan covers several *injections* (one fault on one target). A step succeeds if its target no
+longer exists, and returns *effect counters* that record what the fault did. A *pass* is one attempt to execute the
+plans. Proxy faults are reverted by a request to the *data plane*, the process that runs the proxies.
+
+The reaper (the watchdog process), the peer's startup and `raftchaos fault revert` use this module, so it is synchronous
+and has few dependencies.
 """
 
 from __future__ import annotations
@@ -47,7 +52,7 @@ _BATCH_HANDLERS: Final[dict[str, str]] = {"network.rules": "raftchaos.faults.net
 
 
 _STEP_PREFIXES_BY_RANK: Final = ("proxy.", "processes.", "network.", "resources.restore", "resources.end")
-"""The order of steps in a pass. Faults that block others come first. Plug-ins match no prefix and come last."""
+"""The order of steps in a pass. Faults that hinder other reverts come first. Plug-ins match no prefix and come last."""
 _FIRST_SLOW_RANK: Final = _STEP_PREFIXES_BY_RANK.index("resources.restore")
 """Steps of this rank or higher may be slow, or hang on a disk."""
 
@@ -86,8 +91,8 @@ class UndoPass:
             success).
         """
         ordered = sorted(records, key=_record_rank)
-        batched = self._run_batches(ordered)
-        for record, outcomes in zip(ordered, batched, strict=True):
+        batch_results = self._run_batches(ordered)
+        for record, outcomes in zip(ordered, batch_results, strict=True):
             yield record, *self._undo_record(record, outcomes)
 
     def _run_batches(self, records: Sequence[UndoRecord]) -> list[dict[int, StepOutcome]]:
@@ -106,43 +111,42 @@ class UndoPass:
                 continue
             try:
                 handler = self.revert_on_proxies if kind == "proxy.revert" else _import_handler(_BATCH_HANDLERS[kind])
-                batch_outcomes = list(
-                    handler([records[record_index].plan[index] for record_index, index in step_locations])
-                )
+                steps = [records[record_index].plan[index] for record_index, index in step_locations]
+                batch_outcomes = list(handler(steps))
             except Exception as error:  # noqa: BLE001 - a failed batch must not stop the other steps
-                batch_outcomes = [RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")] * len(
-                    step_locations
-                )
+                failure = RevertFailed(f"the undo steps {kind} failed: {type(error).__name__}: {error}")
+                batch_outcomes = [failure] * len(step_locations)
             for (record_index, index), outcome in zip(step_locations, batch_outcomes, strict=True):
                 outcomes[record_index][index] = outcome
         return outcomes
 
-    def _undo_record(self, record: UndoRecord, batched: Mapping[int, StepOutcome]) -> tuple[Effects, str]:
+    def _undo_record(self, record: UndoRecord, batch_results: Mapping[int, StepOutcome]) -> tuple[Effects, str]:
         steps_by_injection: dict[int, list[int]] = {}
         for index in reversed(range(len(record.plan))):
-            steps_by_injection.setdefault(int(record.plan[index].get("use", 0)), []).append(index)
+            injection_index = int(record.plan[index].get("use", 0))
+            steps_by_injection.setdefault(injection_index, []).append(index)
         slow = [
             steps
             for steps in steps_by_injection.values()
             if any(_step_rank(record.plan[index]) >= _FIRST_SLOW_RANK for index in steps)
         ]
         quick = [steps for steps in steps_by_injection.values() if steps not in slow]
-        undo = partial(self._undo_injection, record.plan, batched)
+        undo = partial(self._undo_injection, record.plan, batch_results)
         outcomes = list(map(undo, quick))
         if len(slow) > 1:
             with ThreadPoolExecutor(len(slow), "undo") as threads:
                 outcomes += threads.map(undo, slow)
         else:
             outcomes += map(undo, slow)
-        totals: list[dict[str, int]] = [
-            {"touched": 0} for _ in range(max((fault for fault, *_ in outcomes), default=-1) + 1)
-        ]
-        for fault, effect, _ in outcomes:
-            counters.add(totals[fault], effect)
-        return tuple(totals), "; ".join(dict.fromkeys(failure for *_, failures in outcomes for failure in failures))
+        fault_count = max((fault_index for fault_index, *_ in outcomes), default=-1) + 1
+        totals: list[dict[str, int]] = [{"touched": 0} for _ in range(fault_count)]
+        for fault_index, effect, _ in outcomes:
+            counters.add(totals[fault_index], effect)
+        unique_failures = dict.fromkeys(failure for *_, failures in outcomes for failure in failures)
+        return tuple(totals), "; ".join(unique_failures)
 
     def _undo_injection(
-        self, plan: Sequence[UndoStep], batched: Mapping[int, StepOutcome], steps: Sequence[int]
+        self, plan: Sequence[UndoStep], batch_results: Mapping[int, StepOutcome], steps: Sequence[int]
     ) -> tuple[int, dict[str, int], list[str]]:
         """Run the steps with the given indexes, and return their fault's index, its counters and the failures."""
         total = {"touched": 0}
@@ -150,7 +154,9 @@ class UndoPass:
         for index in steps:
             step = plan[index]
             try:
-                outcome = batched[index] if index in batched else self._handler_for(str(step.get("do")))(step)
+                outcome = (
+                    batch_results[index] if index in batch_results else self._handler_for(str(step.get("do")))(step)
+                )
                 if isinstance(outcome, RevertFailed):
                     raise outcome
                 counters.add(total, outcome)
@@ -235,7 +241,7 @@ def _record_rank(record: UndoRecord) -> int:
 
 
 def may_hang(record: UndoRecord) -> bool:
-    """Return whether reverting a record may hang, in a plug-in or on the files of a stressor or a limit."""
+    """Return whether reverting a record may hang, because it runs a plug-in or reverts a resource fault."""
     return _record_rank(record) >= _FIRST_SLOW_RANK
 
 

@@ -1,7 +1,11 @@
 """The records of the undo journal and their file format.
 
-A file consists of `MAGIC` followed by checksummed records (`raftchaos.records.checksummed`), each holding a MessagePack
-map. An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
+The undo journal records how to revert each *run* (one step of a task on one node), so that the main process, the
+*reaper* (a watchdog process) or `raftchaos fault revert` can do so.
+
+A file consists of `MAGIC` followed by checksummed *entries* (see `raftchaos.records.checksummed`), each holding a
+MessagePack map. An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
+Together they form the run's *record*. In an entry, the key `t` holds its type.
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ UndoStep = dict[str, Any]
 be reverted concurrently.
 """
 Effects = tuple[dict[str, int], ...]
-"""The effect counters of each fault of a run."""
+"""For each fault of a run, the counters that record what it did."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,21 +47,24 @@ class UndoRecord:
     reverted_by: str = ""
     """The process that reverted the run: `main`, `reaper` or `command`."""
     holder: str = ""
-    """The PID and start time of the process whose exit ends the faults, or "" if the node's lease governs them."""
+    """The PID and start time of the process whose exit ends the faults.
+
+    This is "" for ordinary faults, which end when the node's lease (its permission to keep faults active) expires.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class JournalContents:
     """An immutable snapshot of a journal file.
 
-    The agent reads the journal many times a second and every run appends to it, so new records are applied to a copy
-    instead of parsing the file again.
+    The main process reads the journal many times a second and every run appends to it, so new entries are applied to a
+    copy instead of parsing the file again.
     """
 
     records: dict[str, UndoRecord]
     """The current record of each run, in the order in which they were opened."""
     end: int
-    """The offset after the last complete record. Any bytes beyond it are the remains of a torn write."""
+    """The offset after the last complete entry. Any bytes beyond it are the remains of a torn write."""
     unfinished: dict[str, UndoRecord] = field(default_factory=dict)
     """The open records."""
     reverted: dict[str, Effects] = field(default_factory=dict)
@@ -66,10 +73,10 @@ class JournalContents:
     """For one-shot runs: True if the fault ran, False if the peer died before it recorded the outcome."""
 
     def extended(self, data: bytes) -> JournalContents:
-        """Return a snapshot that also includes the records in `data`, which are the file's bytes from `end` on.
+        """Return a snapshot that also includes the entries in `data`, which are the file's bytes from `end` on.
 
         Raises:
-            ValueError: For any damage other than an incomplete last record.
+            ValueError: For any damage other than an incomplete last entry.
         """
         if not data:
             return self
@@ -101,6 +108,7 @@ class JournalContents:
         self.records[record.run] = record
         self.unfinished.pop(record.run, None)
         self.reverted[record.run] = record.effects
+        # If the main process marked a one-shot run done without effects, the run was refused before its fault ran.
         if record.kind == "oneShot" and (record.effects or record.reverted_by != "main"):
             self.one_shot_confirmed[record.run] = record.reverted_by == "main"
 
@@ -135,7 +143,7 @@ def parse_journal(data: bytes, source: str = "the undo journal") -> JournalConte
 
     Raises:
         UnsupportedFormat: If the file has another format version.
-        ValueError: For any damage other than an incomplete last record.
+        ValueError: For any damage other than an incomplete last entry.
     """
     formats.UNDO_JOURNAL.check_version(data, source)
     if len(data) < len(MAGIC) and MAGIC.startswith(data.rstrip(b"\0")):

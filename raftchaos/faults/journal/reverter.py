@@ -1,6 +1,11 @@
-"""Reverts open undo records on behalf of the reaper or of `raftchaos fault revert`.
+"""Reverts the open records of the undo journal when the main process cannot.
 
-Reverting a record and marking it done are separate operations, so that a revert never waits for the disk.
+The callers are the reaper, which is the node's watchdog process, and `raftchaos fault revert`. Each open record says
+how to revert one *run* (one step of a task on this node). A *pass* is one attempt to revert the records. It yields each
+run's *effects*, the counters of what its faults did.
+
+Reverting a record and marking it done in the journal are separate operations, so that a revert never waits for the
+disk.
 """
 
 from __future__ import annotations
@@ -75,13 +80,15 @@ class Reverter:
     def require_second_pass(self) -> None:
         """Make the next pass revert the unmarked runs again.
 
-        Call this after a pass without the journal's lock, which may have raced with an injection.
+        Call this after a pass that ran without the journal's lock, because a fault may have been injected meanwhile.
         """
         self._earlier_effects |= self.unmarked
         self.unmarked.clear()
 
     def mark_done(self) -> None:
-        """Increment the epoch and mark the reverted runs as done in one write. This requires the journal's lock.
+        """Mark the reverted runs as done in one write. This requires the journal's lock.
+
+        The journal's epoch is incremented first, which signals to the main process that its runs were reverted.
 
         Raises:
             HostEnvironmentError: If the write fails. The faults are still reverted, and only the marks are missing.

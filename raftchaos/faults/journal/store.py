@@ -1,14 +1,18 @@
 """The undo journal: a write-ahead log of the steps that revert each fault.
 
+The journal has one record for each *run* (one step of a task on this node). A record is *open* until its faults are
+reverted, and *done* afterward. A done record stores the run's *effects*, the counters of what its faults did. The
+*reaper* is the watchdog process that reverts open records when the main process cannot.
+
 The directory `undo` in the data directory contains these files:
 
 - `journal` holds the records, and is append-only between compactions.
-- `lock` is an flock. The main process holds it from its checks to the end of an injection, and the reaper holds it
-  while it reverts. Subprocesses of an injection inherit it.
+- `lock` is an flock. The main process holds it while it checks that a fault is allowed and injects it, and the reaper
+  holds it while it reverts. Subprocesses of an injection inherit it.
 - `epoch` is a counter. It is incremented when another process reverts the records of a live main process, so that the
   main process notices.
-- `past-*` holds the effect counters of a pulsing run (one that is switched on and off) for its completed *beats*, or
-  active periods.
+- `past-*` holds the effects so far of a *pulsing* run, whose faults are switched on and off. Each active period is a
+  *beat*.
 
 The reaper imports this module, so it is synchronous and has few dependencies.
 """
@@ -152,7 +156,8 @@ class UndoJournal:
         except OSError as error:
             raise self._io_error("read", error) from error
         if not text.strip(b"\0"):
-            return 0  # A power failure lost the first write, and also ended the main process.
+            # A power failure lost the first write. That is harmless, because it also ended the main process.
+            return 0
         if len(text) != _EPOCH_DIGITS + 1 or not text[:-1].isdigit():
             raise self._corruption_error(self._epoch_path, "it does not contain a number")
         return int(text)
@@ -184,7 +189,7 @@ class UndoJournal:
 
         Args:
             holder: See `UndoRecord.holder`. A record with a holder is neither synced nor mirrored, because its faults
-                end with their process and its lease. It only has to be visible to other processes.
+                cannot outlive the holder process. The record only has to be visible to other processes.
 
         Raises:
             ValueError: If the run already has a record. A run is injected only once.
@@ -197,9 +202,10 @@ class UndoJournal:
             self._mirror.add(record)
 
     def recover(self, timeout: float) -> None:
-        """Enable the mirror, and restore from it the open records of a journal that was deleted.
+        """Restore the open records of a deleted journal from the mirror, a copy outside the data directory.
 
-        This takes the lock itself, and raises `LockTimeoutError` after waiting `timeout` seconds.
+        This also enables the mirror. It takes the lock itself, and raises `LockTimeoutError` after waiting `timeout`
+        seconds.
         """
         self._mirror.enable()
         if not self._mirror.open_records():
@@ -219,8 +225,7 @@ class UndoJournal:
     def mark_all_done(self, effects_by_run: Mapping[str, Effects], by: str) -> Set[str]:
         """Mark runs as done in a single write, and return those that were open.
 
-        The write is not synced: a power failure that loses it also ends the machine's faults, and reverting is
-        idempotent.
+        The write is not synced. If a power failure loses it, the runs are reverted again, which is harmless.
         """
         unfinished = self.scan().unfinished
         newly_done = {run: effects for run, effects in effects_by_run.items() if run in unfinished}
@@ -243,7 +248,7 @@ class UndoJournal:
         with contextlib.suppress(OSError):
             fd = os.open(self._past_effects_path(run), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             with open(fd, "wb", buffering=0) as file:
-                # Counters only grow, so this covers all of the old text.
+                # Counters only grow, so the new text overwrites all of the old text.
                 file.write(json.dumps(effects).encode() + b"\n")
 
     def load_past_effects(self, run: str) -> Effects:

@@ -1,8 +1,8 @@
 """Faults on Kubernetes pods and nodes, and the permission checks for all faults on a Kubernetes node.
 
 Most faults here are *patch faults*: they change some fields of a resource through the API server, and change them back.
-Each such change is also stored in a ConfigMap, the *remote journal*, so that another peer can revert it if this node is
-lost.
+Each such change is also stored in a ConfigMap, the *remote journal*, so that the raftchaos daemon on another node can
+revert it if this node is lost.
 
 - `patch_fault` is the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
 - `pod_kill` deletes pods, which cannot be reverted.
@@ -17,5 +17,5 @@ namespace.
 Two modules apply to faults of every type:
 
 - `authorization` checks that nodes and pods *consent* to faults by an annotation, and that the user has access to them.
-- `pod_watcher` measures the readiness and restarts of pods during a run.
+- `pod_watcher` measures the readiness and restarts of pods while they have faults.
 """

@@ -1,8 +1,11 @@
-"""Authorizes faults, probes, hooks and loads on Kubernetes.
+"""Authorizes faults, and the requests that an experiment sends, on Kubernetes.
+
+A fault's *blast radius* is the set of pods, and possibly the node, that it affects. Requests come from *probes* (health
+checks), *hooks* (actions at fixed points of an experiment) and *loads* (generated traffic).
 
 There are two checks. The node and the pods in a fault's blast radius must *consent* to faults through an annotation,
 which is read at the time of injection. In addition, the user who applied the experiment must have access to every
-namespace that it reaches. In sets of namespaces, "" stands for the node itself.
+namespace that the experiment affects. In sets of namespaces, "" stands for the node itself.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 Address = IPv4Address | IPv6Address
 
 _PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traffic"})
-"""The probes that only read data which monitoring or the peers have already collected."""
+"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected."""
 _NARROW_TARGET_HINT: Final = "narrow the selection"
 _STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
 """The annotation with the ID that a static pod has on its node in place of its UID."""
@@ -51,7 +54,8 @@ _STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
 def build_authorizer(kubernetes_node: str) -> Authorizer | None:
     """Return the check that precedes every injection on a Kubernetes node, or None outside of Kubernetes.
 
-    Only Kubernetes knows who owns a workload. Elsewhere, running a peer on a machine implies consent to faults on it.
+    Only Kubernetes knows who owns a workload. Elsewhere, running raftchaos on a machine implies consent to faults on
+    it.
     """
 
     def authorize(target: str, parameters: Parameters, node: NodeContext, step: ResolvedStep) -> None:
@@ -97,6 +101,7 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
         NotFound: If a host cannot be resolved.
         ApiServerFailed: If the Kubernetes API cannot be queried.
     """
+    # `within` is the namespace to which the experiment of an unknown user is confined.
     if experiment.impersonation is None or not (experiment.impersonation.user or experiment.impersonation.within):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
@@ -122,19 +127,19 @@ def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator
     An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
 
     Raises:
-        NotFound: If a host does not resolve yet. The experiment's author could later point it anywhere.
+        NotFound: If a host does not resolve yet. This is refused because the experiment's author could later point the
+            name anywhere.
     """
-    addresses = {
-        getattr(network[0], "ipv4_mapped", None) or network[0]
-        for network in host_resolver.resolve_names_blocking(hosts)
-    }
+    resolved_addresses = [network.network_address for network in host_resolver.resolve_names_blocking(hosts)]
+    addresses = {getattr(address, "ipv4_mapped", None) or address for address in resolved_addresses}
     for address in addresses:
         if address.is_loopback or address.is_unspecified:
             yield ""
         for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
             if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
                 yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
-    for service in server.get("/api/v1/services")["items"] if addresses else ():
+    services = server.get("/api/v1/services")["items"] if addresses else ()
+    for service in services:
         if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
             yield service["metadata"]["namespace"]
 
@@ -178,7 +183,8 @@ def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Co
         if impersonation.within and namespace != impersonation.within:
             own_namespace = impersonation.within
             message = (
-                f"the user who applied the experiment is unknown, so it is confined to the namespace {own_namespace}"
+                f"the user who applied the experiment is unknown, "
+                f"so the experiment is confined to the namespace {own_namespace}"
             )
             raise Refused(message, hint=RunCommand("apply it again", "kubectl replace --force -f FILE"))
         if impersonation.user and not is_allowed(
@@ -196,7 +202,9 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
         labels = urlencode(
             {"labelSelector": server.get(f"{radius.controller_path}/scale")["status"].get("selector", "")}
         )
-        yield from server.get(f"/api/v1/namespaces/{radius.controller_path.split('/')[5]}/pods?{labels}")["items"]
+        # The path has the form /apis/apps/v1/namespaces/<namespace>/<kind>/<name>.
+        *_, namespace, _kind, _name = radius.controller_path.split("/")
+        yield from server.get(f"/api/v1/namespaces/{namespace}/pods?{labels}")["items"]
     selected = {pod.uid: pod for pod in step.pods}
     if not (radius.pod_uids - selected.keys() or radius.addresses):
         for uid in sorted(radius.pod_uids):

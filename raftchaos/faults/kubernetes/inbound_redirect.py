@@ -1,10 +1,13 @@
 """Redirects a pod's connections to a proxy inside the pod, so that proxy faults need no change to the application.
 
 While a fault is active, an nftables TPROXY rule delivers new connections for a port of the pod to a proxy that listens
-in the pod's network namespace. The rule applies only until the lease expires, and only while the proxy listens.
-Otherwise connections reach the application directly. Established connections are never moved.
+in the pod's network namespace. The rule applies only until the *lease* (the node's time-limited permission to keep
+faults active) expires, and only while the proxy listens. Otherwise connections reach the application directly.
+Established connections are never moved.
 
-`raftchaos.faults.kubernetes.outbound_redirect` contains what differs for outbound connections.
+This module also manages the proxies for a pod's *calls*, the connections that the pod opens to a remote host.
+`raftchaos.faults.kubernetes.outbound_redirect` provides the rules for those. An *injection* is one fault on one target,
+identified by a key and the target's name.
 """
 
 from __future__ import annotations
@@ -59,7 +62,7 @@ class _RedirectRule:
     netns: NetNamespace
     undo_step: UndoStep
     expires_at: float = 0.0
-    """The expiry time that the kernel has, or 0 unless the rule is known to be installed."""
+    """The time at which the kernel will deactivate the rule. This is 0 if the rule is not known to be installed."""
     ended_early: bool = False
     """Whether the rule disappeared while its fault was active."""
 
@@ -96,9 +99,9 @@ class PodRedirector:
             for port in pod.ports:
                 targets.append(_proxy_target(pod, str(port)))
                 probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
-                recognizable = tuple(probe for probe in probes if not probe.tls)
+                plaintext_probes = tuple(probe for probe in probes if not probe.tls)
                 self._resolved[targets[-1]] = PodPort(
-                    netns, port, exempt_probes=recognizable, has_tls_probes=len(recognizable) < len(probes)
+                    netns, port, exempt_probes=plaintext_probes, has_tls_probes=len(plaintext_probes) < len(probes)
                 )
         return tuple(sorted(targets))
 
@@ -110,7 +113,7 @@ class PodRedirector:
             terminate_tls: Whether the fault needs to read the decrypted traffic.
 
         Raises:
-            Refused: If TLS must be terminated, but a pod trusts no certificate of raftchaos.
+            Refused: If TLS must be terminated, but a pod does not trust a raftchaos certificate.
             NotFound: If a pod is not on this node.
         """
         host, port, _ = parse_service(HTTPS_PREFIX + destination)
@@ -123,8 +126,9 @@ class PodRedirector:
             certificates = pod_certificates.read_from_volume(outbound_redirect.certificate_volume(pod), host)
             if terminate_tls and not certificates:
                 raise Refused(
-                    f"the pod {pod} trusts no certificate of raftchaos for {host}, which {self._fault_type} needs",
-                    hint=f"give it the init container `raftchaos proxy trust {host}` "
+                    f"the pod {pod} does not trust a raftchaos certificate for {host}, "
+                    f"but the fault {self._fault_type} needs to decrypt the traffic",
+                    hint=f"give the pod the init container `raftchaos proxy trust {host}` "
                     "(docs/how-to/payment-provider.md), or use a connection-level fault, such as latency",
                 )
             targets.append(_proxy_target(pod, f"{host}:{port}".removesuffix(":443")))
@@ -149,7 +153,7 @@ class PodRedirector:
             )
         if not (self.is_pod_target(target) and self._resolved[target].has_tls_probes):
             return None
-        return f"also hits the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they use TLS"
+        return f"also affects the kubelet's probes at {target.removeprefix(PROXY_TARGET_PREFIX)}, as they use TLS"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return the step that removes the redirect rule, and remember the rule for `start_redirect`."""
@@ -183,7 +187,7 @@ class PodRedirector:
     async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
         listeners: list[socket.socket] = []
         try:
-            # The list lets us close the socket if this task is canceled.
+            # The thread stores the socket in the list, so that it can be closed even if this task is canceled.
             await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
             await self._host.proxy.add_proxy(
                 await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]
@@ -302,14 +306,13 @@ class PodRedirector:
         """
         problem = None
         for rule in list(self._rules.values()):
-            remaining = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
-            if rule.expires_at and remaining > 0 and ruleset.needs_renewal(rule.expires_at, lease_end):
-                renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining)
+            remaining_seconds = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+            if rule.expires_at and remaining_seconds > 0 and ruleset.needs_renewal(rule.expires_at, lease_end):
+                renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining_seconds)
                 try:
                     with contextlib.suppress(NamespaceGoneError):  # A pod that has exited needs no rule.
-                        rule.ended_early = (
-                            bool(await run_blocking(network_netns.call_in, rule.netns, renewal)) and rule.expires_at > 0
-                        )
+                        expired_rules = await run_blocking(network_netns.call_in, rule.netns, renewal)
+                        rule.ended_early = bool(expired_rules) and rule.expires_at > 0
                 except CommandError as error:
                     problem = str(error)
                     continue

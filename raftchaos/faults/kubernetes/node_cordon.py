@@ -19,7 +19,7 @@ P = TypeVar("P", bound=Parameters)
 
 
 class Cordon(PatchFault[P]):
-    """Cordons the node on which this peer runs. The target is `node:<name>`."""
+    """Cordons the node on which this process runs. The target is `node:<name>`."""
 
     def plan_changes(
         self, server: Kubernetes, parameters: P, node: NodeContext

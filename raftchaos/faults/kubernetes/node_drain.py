@@ -1,6 +1,9 @@
 """The `node_drain` fault, which cordons a Kubernetes node and evicts its pods.
 
 Its parameters are defined in `raftchaos.model.faults.host.node_drain`.
+
+An *injection* is one use of the fault, identified by a key and a target. The counter `touched` is the number of evicted
+pods.
 """
 
 from __future__ import annotations
@@ -26,31 +29,31 @@ _UNKNOWN_VERSION_STATUS: Final = 400
 
 
 class NodeDrain(Cordon[NodeDrainParameters]):
-    """Drains the node on which this peer runs. The target is `node:<name>`."""
+    """Drains the node on which this process runs. The target is `node:<name>`."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, NodeDrainParameters, host)
-        self._evicted: dict[tuple[str, str], set[str]] = {}
+        self._evicted_uids: dict[tuple[str, str], set[str]] = {}
         """The UIDs of the evicted pods, by the injection's key and target."""
         self._next_eviction_at = 0.0
 
     async def inject(self, key: str, target: str, parameters: NodeDrainParameters, seed: int, lease_end: float) -> None:
-        """Cordon the node. The evictions follow in `ended_early`, which the executor calls periodically."""
+        """Cordon the node. The evictions follow in `ended_early`, which is called periodically."""
         await super().inject(key, target, parameters, seed, lease_end)
-        self._evicted[key, target] = set()
+        self._evicted_uids[key, target] = set()
         self._next_eviction_at = 0.0
 
     async def ended_early(self) -> EndedInjections:
         """Evict the remaining pods if an attempt is due. A drain never ends early."""
-        if self._evicted and time.monotonic() >= self._next_eviction_at:
+        if self._evicted_uids and time.monotonic() >= self._next_eviction_at:
             self._next_eviction_at = time.monotonic() + _EVICTION_RETRY_SECONDS
-            for injection_id in list(self._evicted):
+            for injection_id in list(self._evicted_uids):
                 await run_blocking(self._evict_all, injection_id)
         return await super().ended_early()
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Uncordon the node. The evicted pods do not return, but new ones may be scheduled."""
-        evicted_count = len(self._evicted.pop((key, target), ()))
+        evicted_count = len(self._evicted_uids.pop((key, target), ()))
         return {**await super().revert(key, target), "evicted": evicted_count, "touched": evicted_count}
 
     def _evict_all(self, injection_id: tuple[str, str]) -> None:
@@ -62,7 +65,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         with contextlib.suppress(ApiServerFailed):
             pods = server.get(f"/api/v1/pods?fieldSelector=spec.nodeName%3D{self._host.kubernetes_node}")["items"]
             for pod in filter(_is_evictable, pods):
-                evicted = self._evicted.get(injection_id)
+                evicted = self._evicted_uids.get(injection_id)
                 if evicted is None:
                     return
                 if _evict(server, pod):
@@ -70,7 +73,10 @@ class NodeDrain(Cordon[NodeDrainParameters]):
 
 
 def _is_evictable(pod: Json) -> bool:
-    """Return whether a pod may be evicted. Its consent is checked again, since it may be new on the node."""
+    """Return whether a pod may be evicted.
+
+    The annotation by which a pod opts out of faults is checked again, because the pod may be new on the node.
+    """
     metadata = pod["metadata"]
     is_bound_to_node = any(owner["kind"] in ("DaemonSet", "Node") for owner in metadata.get("ownerReferences", []))
     is_exempt = (

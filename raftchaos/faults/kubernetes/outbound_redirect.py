@@ -28,18 +28,19 @@ from raftchaos.model.state.resolved import Pod
 from raftchaos.threads import run_blocking
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
-"""The directory in which a node's peer finds the volumes of the pods."""
+"""The directory in which the kubelet keeps the volumes of the node's pods."""
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
 _PRIORITY_BEFORE_MESH = -150
 _PRIORITY_AFTER_MESH = -50
 """The chain priorities on either side of a service mesh's NAT rules.
 
-The sidecar receives a call first, so that its policies apply. The proxy's own connections must bypass the sidecar.
+The mesh's sidecar receives a connection before the proxy does, so that the sidecar's policies apply. The proxy's own
+connections must bypass the sidecar.
 """
 _DRAIN_TIMEOUT_SECONDS: Final = 1.0
 """How long to wait for busy connections to become idle."""
 _EAGER_CLOSE_SECONDS: Final = 0.25
-"""The final part of that wait, in which a connection is closed at any moment after a response.
+"""The final part of that wait, in which a connection is closed as soon as it has received a response.
 
 Earlier in the wait, a longer silence is required, so that a short pause in a stream does not count as idleness.
 """
@@ -50,11 +51,11 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class OutboundCalls:
-    """The state of the redirect for one pod's calls to one host."""
+    """The state of the redirect for one pod's *calls* (outbound connections) to one host."""
 
     host: str
     addresses: Collection[Network]
-    """The addresses of the host, as the peer resolves them."""
+    """The addresses of the host, as resolved on the node."""
     certificates: dict[str, bytes] = field(repr=False)
     """The keys and certificates that the pod trusts for the host. Without any, TLS is passed through."""
     closing_task: asyncio.Task[None] | None = None
@@ -87,17 +88,24 @@ async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket
 
 
 def _outbound_connections(port: int) -> list[TcpSocket]:
-    remote = (connection for connection in sock_diag.list_established() if connection.remote[0] != connection.local[0])
-    return [connection for connection in remote if connection.remote[1] == port and not connection.is_proxy_socket]
+    remote = (
+        connection
+        for connection in sock_diag.list_established()
+        if connection.remote.address != connection.local.address
+    )
+    return [connection for connection in remote if connection.remote.port == port and not connection.is_proxy_socket]
 
 
 async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, existing: Collection[TcpSocket]) -> None:
     """Close the existing connections to the host's known addresses.
 
-    The others are counted as `escaped`, because the host name for which they were opened is unknown.
+    Connections to other addresses stay open and are counted as `escaped`, because the host name for which they were
+    opened is unknown.
     """
     to_host = [
-        connection for connection in existing if any(connection.remote[0] in network for network in calls.addresses)
+        connection
+        for connection in existing
+        if any(connection.remote.address in network for network in calls.addresses)
     ]
     calls.counters["escaped"] = len(existing) - len(to_host)
     still_open = await _close_when_idle(netns, to_host, port)
@@ -109,7 +117,7 @@ async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, e
 
 async def close_redirected(netns: NetNamespace, port: int) -> dict[str, int]:
     """Close all redirected connections to a port. Those that never become idle are counted as `cut_at_end`."""
-    with contextlib.suppress(CommandError, NamespaceGoneError):  # Deleting the rules afterward matters more.
+    with contextlib.suppress(CommandError, NamespaceGoneError):  # The caller must still delete the rules.
         redirected = await run_blocking(network_netns.call_in, netns, partial(sock_diag.list_proxied, port))
         busy = await _close_when_idle(netns, redirected, port)
         if cut_count := await run_blocking(network_netns.call_in, netns, partial(sock_diag.close, busy)):

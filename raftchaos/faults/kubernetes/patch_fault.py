@@ -1,4 +1,10 @@
-"""The base class of faults that patch fields of a Kubernetes resource and later restore them."""
+"""The base class of faults that patch fields of a Kubernetes resource and later restore them.
+
+An *injection* is one fault on one target. Its *undo step* is plain data that lets the *reaper*, a watchdog process,
+restore the resource. The step is also stored in a ConfigMap, the *remote journal*, in case this node is lost. The
+counter `touched` is the number of resources that the fault changed. The *peer* is the raftchaos daemon that runs this
+code.
+"""
 
 from __future__ import annotations
 
@@ -86,13 +92,17 @@ class PatchFault(CatalogueFault[P], Generic[P]):
             "path": change.path,
             "name": change.name,
             "patch": change.patch(change.after, change.before),
+            # The name of the step's ConfigMap.
             "note": f"undo-{process_tree.make_token(self._host.owner_id, key, target)}",
         }
         self._injections[key, target] = change, step
         return [step]
 
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
-        """Write the remote undo record and apply the patch, which fails if the fields have changed since `resolve`."""
+        """Store the undo step in the remote journal and apply the patch.
+
+        The patch fails if the fields have changed since `resolve`.
+        """
         change, step = self._injections[key, target]
         patch = change.patch(change.before, change.after)
         try:
@@ -105,7 +115,8 @@ class PatchFault(CatalogueFault[P], Generic[P]):
         """Execute the undo step in the same way as the reaper."""
         if (key, target) not in self._injections:
             return {"touched": 0}
-        return {"touched": 0, **await run_blocking(remote_journal.revert, self._injections[key, target][1])}
+        _, step = self._injections[key, target]
+        return {"touched": 0, **await run_blocking(remote_journal.revert, step)}
 
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the injections whose resources still have the patched values."""

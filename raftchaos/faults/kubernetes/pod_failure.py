@@ -21,7 +21,7 @@ class PodFailure(PatchFault[PodFailureParameters]):
     def plan_changes(
         self, server: Kubernetes, parameters: PodFailureParameters, node: NodeContext
     ) -> Iterator[tuple[str, ResourceChange]]:
-        """Yield a change for each pod that replaces the images of all its containers."""
+        """For each pod, yield a change that replaces the images of all its containers."""
         for pod in node.pods:
             spec = fetch_pod(server, pod)["spec"]
             if spec.get("restartPolicy", "Always") != "Always":

@@ -1,7 +1,10 @@
 """The `pod_kill` fault, which deletes pods.
 
-Its parameters are defined in `raftchaos.model.faults.host.pod_kill`. Pods that have the same controller, such as a
-ReplicaSet, are called siblings here.
+Its parameters are defined in `raftchaos.model.faults.host.pod_kill`.
+
+Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fault is *one-shot*: it cannot be
+reverted, but it can be repeated. An *injection* is one use of the fault, identified by a key and a target. The counter
+`touched` is the number of deleted pods.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ class PodKill(CatalogueFault[PodKillParameters]):
         """By key and target: the number of repetitions so far, and the number of pods that the last one deleted."""
 
     def unsupported_reason(self) -> str | None:
-        """Require a peer on a Kubernetes node, since only its service account may delete pods."""
+        """Require raftchaos to run on a Kubernetes node, since only that service account may delete pods."""
         return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
@@ -118,7 +121,7 @@ def _delete_pod(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) 
 
 
 def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
-    """Return whether a pod is the target or a sibling, is not terminating, and consents to faults."""
+    """Return whether a pod is the target or a sibling, is not terminating, and allows faults by annotation."""
     return (
         "deletionTimestamp" not in pod["metadata"]
         and consent_annotation(pod, namespace_consent) == "enabled"
@@ -128,10 +131,11 @@ def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
 
 def _is_same_or_sibling(pod: Json, metadata: Json) -> bool:
     pod_metadata = pod["metadata"]
-    controller = controller_of(metadata)
-    is_sibling = controller[0] != "" and (pod_metadata["namespace"], controller_of(pod_metadata)) == (
-        metadata["namespace"],
-        controller,
+    kind, name = controller_of(metadata)
+    is_sibling = (
+        kind != ""
+        and pod_metadata["namespace"] == metadata["namespace"]
+        and controller_of(pod_metadata) == (kind, name)
     )
     return pod_metadata["uid"] == metadata["uid"] or is_sibling
 

@@ -2,6 +2,8 @@
 
 The data comes from polling the Kubernetes API. This is best effort: no fault waits for it, and a failed request is
 skipped.
+
+A *run* is one step of a task on this node, and an *injection* is one of its faults on one target.
 """
 
 from __future__ import annotations
@@ -67,7 +69,7 @@ class PodWatcher:
             self._runs[run] = [_PodHistory(pod, self.clock.boot()) for pod in pods]
 
     def end(self, run: str) -> dict[str, int]:
-        """Stop watching the pods of a run, and return the effect counters that are not zero."""
+        """Stop watching the pods of a run, and return those of its counters that are not zero."""
         histories = self._runs.pop(run, ())
         counts = {
             NOT_READY_MS_COUNTER: round(1000 * sum(history.not_ready_seconds for history in histories)),

@@ -24,10 +24,10 @@ class PodPort:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while the proxy is opened or closed."""
     exempt_probes: tuple[KubeletProbe, ...] = ()
-    """The kubelet's probes that the latest experiment exempts from faults and that the proxy can recognize."""
+    """The kubelet's plaintext probes of this port, if the latest experiment exempts probes from faults."""
     has_tls_probes: bool = False
-    """Whether there are further exempt probes, which use TLS and so cannot be recognized."""
+    """Whether some probes that should be exempt use TLS, so that the proxy cannot recognize them."""
     outbound_calls: OutboundCalls | None = None
     """Set if the port belongs to a remote host that the pod calls, rather than to the pod itself."""
     redirecting_keys: set[str] = field(default_factory=set)
-    """The keys of the faults whose nftables rules currently redirect connections to the proxy."""
+    """The IDs of the faults whose nftables rules currently redirect connections to the proxy."""

@@ -1,7 +1,10 @@
-"""The remote journal: undo records that are stored in ConfigMaps, so that they survive their node.
+"""The remote journal: undo steps that are stored in ConfigMaps, so that they survive their node.
 
-When a machine is lost, its undo journal is lost too, but its changes to Kubernetes resources remain. Another peer then
-reverts them from these records. The reaper imports this module, so it must not use third-party libraries.
+An *undo step* is a dictionary that says how to revert a fault's change to a Kubernetes resource. Each *record* is a
+ConfigMap with one step. When a machine is lost, its local copy of the steps is lost too, but the changes remain.
+Another *peer* (raftchaos daemon) then reverts them from these records.
+
+The reaper, a small watchdog process, imports this module, so the module must not use third-party libraries.
 """
 
 from __future__ import annotations
@@ -46,6 +49,9 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
     The patch tests that the resource is the same one and still has the fault's values. A resource that was deleted or
     modified since then counts as reverted.
 
+    Returns:
+        The fault's counters, in which `touched` is the number of restored resources.
+
     Raises:
         RevertFailed: If the step must be retried.
     """
@@ -55,9 +61,8 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         server.request("PATCH", str(step["path"]), step["patch"], JSON_PATCH)
     except ApiServerFailed as error:
         # An API server that is starting also responds with 404, but does not name the missing resource.
-        if error.status != _PATCH_TEST_FAILED_STATUS and not (
-            error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error)
-        ):
+        is_deleted = error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error)
+        if error.status != _PATCH_TEST_FAILED_STATUS and not is_deleted:
             raise RevertFailed(f"{step['path']} cannot be restored: {error}") from None
         counters = {}
     try:

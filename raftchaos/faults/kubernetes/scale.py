@@ -28,7 +28,10 @@ class ScaleFault(PatchFault[ScaleParameters]):
             kind, name = controller_of(fetch_pod(server, pod)["metadata"])
             if kind == "ReplicaSet":
                 replica_set = server.get(f"/apis/apps/v1/namespaces/{pod.namespace}/replicasets/{name}")["metadata"]
-                kind, name = controller_of(replica_set) if controller_of(replica_set)[0] else (kind, name)
+                owner_kind, owner_name = controller_of(replica_set)
+                if owner_kind:
+                    kind = owner_kind
+                    name = owner_name
             if kind not in _RESOURCE_BY_KIND:
                 raise Refused(f"the pod {pod} has no controller that can be scaled (its controller: {kind or 'none'})")
             path = f"/apis/apps/v1/namespaces/{pod.namespace}/{_RESOURCE_BY_KIND[kind]}/{name}/scale"

@@ -1,9 +1,10 @@
 """Network faults, injected through the Linux kernel's nftables and traffic control (tc).
 
 A fault selects packets in a network namespace and applies an *action* to them: it drops them, rejects them, or sends
-them through a queueing discipline (qdisc) that limits or delays them. Each peer has its own nftables table and qdisc,
-so the host's configuration is never changed. Every rule first checks a set whose elements expire with the lease. The
-kernel therefore ends a fault even if all processes of the peer are killed.
+them through a queueing discipline (qdisc) that limits or delays them. Each peer (the raftchaos daemon on a node) has
+its own nftables table and qdisc, so the host's configuration is never changed. Every rule first checks a set whose
+elements expire with the *lease*, the time until which the node may keep faults active. The kernel therefore ends a
+fault even if all processes of the peer are killed.
 
 The faults are `partition`, `packet_loss`, `packet_reject`, `dns_failure`, `network_delay` and `network_bandwidth`.
 They build on these modules:
@@ -13,5 +14,5 @@ They build on these modules:
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
 - `ruleset` and `rule_names` generate the text of the rules.
 - `nftables`, `netlink`, `tc`, `sock_diag` and `netns` talk to the kernel.
-- `live_rules` reads the active rules back, and `undo` contains the undo steps.
+- `live_rules` reads the active rules back, and `undo` reverts the faults.
 """

@@ -24,7 +24,7 @@ class DnsFailure(NftFault[DnsFailureParameters]):
     """A fault that blocks DNS traffic. Its target is `network:<namespace, interface, servers>`."""
 
     def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
-        """Match incoming responses to cause a timeout, or outgoing queries to refuse them.
+        """Match incoming responses in the mode `timeout`, and outgoing queries otherwise.
 
         For a timeout, responses are dropped rather than queries. The sender would notice that its query was dropped
         locally, and would give up without waiting.
@@ -47,7 +47,7 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         is_own_namespace: bool,
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
     ) -> None:
-        """Also refuse the fault if this peer needs DNS to reach other peers."""
+        """Extend the base check: refuse the fault if this raftchaos peer needs DNS to reach other peers."""
         super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
         _, named_endpoints = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []

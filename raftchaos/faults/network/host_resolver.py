@@ -15,7 +15,7 @@ from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.model.faults.network_base import parse_network
 
-_MAX_ADDRESSES: Final = 1_000  # The limit on the addresses that one injection accumulates.
+_MAX_ADDRESSES: Final = 1_000  # The limit on the addresses that one active fault accumulates.
 _REFRESH_INTERVAL_SECONDS: Final = 5.0
 
 log = logging.getLogger(__name__)
@@ -66,12 +66,13 @@ def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
 
 
 def _to_networks(address_infos: Iterable[tuple[Any, ...]]) -> list[Network]:
-    return [ipaddress.ip_network(str(entry[4][0]).partition("%")[0]) for entry in address_infos]
+    # An IPv6 address may end with a zone, as in `fe80::1%eth0`.
+    return [ipaddress.ip_network(str(address).partition("%")[0]) for *_, (address, *_) in address_infos]
 
 
 def _resolution_error(name: str, error: Exception) -> NotFound:
     return NotFound(
-        f"the host name {name} cannot be looked up: {str(error) or 'no response in time'}",
+        f"the host name {name} cannot be resolved: {str(error) or 'the lookup timed out'}",
         hint="use an IP address instead, or make sure that this node can resolve the name",
     )
 
@@ -88,7 +89,7 @@ async def resolve_endpoints(
     """Resolve (name, port) pairs to (address, port) pairs, skipping names that cannot be resolved."""
     results = await asyncio.gather(*(resolve_name(name) for name, _ in endpoints), return_exceptions=True)
     return [
-        (network[0], port)
+        (network.network_address, port)
         for (_, port), networks in zip(endpoints, results, strict=True)
         if isinstance(networks, list)
         for network in networks
@@ -96,7 +97,7 @@ async def resolve_endpoints(
 
 
 class HostWatcher:
-    """A background task that periodically resolves an injection's host names and reports new addresses.
+    """A background task that periodically resolves an active fault's host names and reports new addresses.
 
     Old addresses are kept, because name servers rotate their answers and connections to old addresses stay open.
     """

@@ -1,4 +1,9 @@
-"""Read back from the kernel which of this peer's rules are active. The functions block."""
+"""Read back from the kernel which of this peer's nftables rules are active. The functions block.
+
+A *peer* is the raftchaos daemon on a node. An *injection* is one fault on one target. Its nftables objects share a
+*name* as their prefix, and have a comment with the fault's type and its *key*, which identifies the fault within its
+task.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from raftchaos.faults.network import netns, nftables, ruleset
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 
 _MAX_NAMESPACES: Final = 32
-"""The limit on scanned namespaces, since each takes a few milliseconds. Those in use come first."""
+"""The most namespaces to scan, since each takes a few milliseconds. Namespaces with known faults come first."""
 
 
 def find_live_injections(table: str, fault: str, in_use: Iterable[NetNamespace]) -> dict[str, str]:

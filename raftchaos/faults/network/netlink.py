@@ -37,14 +37,18 @@ _CAP_ACK_OPTION: Final = (270, 10)  # SOL_NETLINK, NETLINK_CAP_ACK: errors do no
 _TIMEOUT_SECONDS: Final = 1.0
 _MAX_DUMP_ATTEMPTS: Final = 5
 
-_ATTRIBUTE_HEADER: Final = struct.Struct("=HH")
+_MESSAGE_HEADER: Final = struct.Struct("=IHHII")  # struct nlmsghdr: length, type, flags, sequence number, port ID
+_NETFILTER_HEADER: Final = struct.Struct(">BBH")  # struct nfgenmsg: address family, version, resource ID
+_ATTRIBUTE_HEADER: Final = struct.Struct("=HH")  # struct nlattr: length, type
+_ATTRIBUTE_HEADER_BYTES: Final = _ATTRIBUTE_HEADER.size
+_NFNL_BATCH_GENID: Final = 1
 
 NetlinkMessage = tuple[int, int, bytes]
 """The type, flags and body of a message."""
 
 
 class GenerationChangedError(CommandError):
-    """The rules have changed since the generation that a transaction expected."""
+    """The ruleset's *generation*, a number that every change increments, is not the one that a transaction expected."""
 
 
 def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"") -> dict[int, int]:
@@ -61,7 +65,7 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
             _NFNL_MSG_BATCH_BEGIN,
             0,
             0,
-            encode_attribute(1, generation) if generation else b"",
+            encode_attribute(_NFNL_BATCH_GENID, generation) if generation else b"",
             subsystem=_NFNL_SUBSYS_NFTABLES,
         )
     ]
@@ -101,11 +105,12 @@ def dump(kind: int, body: bytes = b"") -> list[bytes]:
 
 def get(kind: int, body: bytes = b"") -> list[bytes]:
     """Return the object that `body` identifies, as a list of replies."""
-    return _request(kind, _NLM_F_ACK, body)[1]
+    _, replies = _request(kind, _NLM_F_ACK, body)
+    return replies
 
 
 def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
-    """Send a request, and return whether the replies are consistent and the attributes of each reply."""
+    """Send a request, and return two things: whether the replies are consistent, and each reply's attributes."""
     is_consistent = True
     replies = list[bytes]()
     with _open_socket() as sock:
@@ -120,7 +125,7 @@ def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
                         raise kernel_error(error_number)
                     if reply_type in (_NLMSG_DONE, _NLMSG_ERROR):
                         return is_consistent, replies
-                    replies.append(reply[4:])
+                    replies.append(reply[_NETFILTER_HEADER.size :])
         except OSError as error:
             raise kernel_error(error.errno or errno.ETIMEDOUT) from None
 
@@ -150,16 +155,18 @@ def kernel_error(error_number: int) -> CommandError:
 
 
 def _encode_message(kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0) -> bytes:
-    header = struct.pack("=IHHII", 20 + len(body), kind, flags | _NLM_F_REQUEST, sequence, 0)
-    return header + struct.pack(">BBH", 0 if subsystem else _NFPROTO_INET, 0, subsystem) + body
+    length = _MESSAGE_HEADER.size + _NETFILTER_HEADER.size + len(body)
+    header = _MESSAGE_HEADER.pack(length, kind, flags | _NLM_F_REQUEST, sequence, 0)
+    family = socket.AF_UNSPEC if subsystem else _NFPROTO_INET
+    return header + _NETFILTER_HEADER.pack(family, 0, subsystem) + body
 
 
 def parse_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
     """Yield the type, flags, sequence number and body of each message in a datagram."""
     offset = 0
     while offset < len(data):
-        length, kind, flags, sequence, _ = struct.unpack_from("=IHHII", data, offset)
-        yield kind, flags, sequence, data[offset + 16 : offset + length]
+        length, kind, flags, sequence, _ = _MESSAGE_HEADER.unpack_from(data, offset)
+        yield kind, flags, sequence, data[offset + _MESSAGE_HEADER.size : offset + length]
         offset += _align(length)
 
 
@@ -171,28 +178,30 @@ def _align(length: int) -> int:
 def encode_attribute(kind: int, value: bytes | str, *, nested: bool = False) -> bytes:
     """Encode an attribute. A string is terminated with a zero byte."""
     data = value.encode() + b"\0" if isinstance(value, str) else value
-    return struct.pack("=HH", 4 + len(data), kind | (_NLA_F_NESTED if nested else 0)) + data + b"\0" * (-len(data) % 4)
+    flags = _NLA_F_NESTED if nested else 0
+    padding = bytes(_align(len(data)) - len(data))
+    return _ATTRIBUTE_HEADER.pack(_ATTRIBUTE_HEADER_BYTES + len(data), kind | flags) + data + padding
 
 
 def parse_attributes(data: bytes) -> dict[int, bytes]:
     """Return the values of all attributes by type."""
     attributes = {}
     offset = 0
-    while offset + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, offset)
-        attributes[kind & _NLA_TYPE_MASK] = data[offset + 4 : offset + length]
-        offset += _align(max(length, 4))
+    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
+        length, kind = _ATTRIBUTE_HEADER.unpack_from(data, offset)
+        attributes[kind & _NLA_TYPE_MASK] = data[offset + _ATTRIBUTE_HEADER_BYTES : offset + length]
+        offset += _align(max(length, _ATTRIBUTE_HEADER_BYTES))
     return attributes
 
 
 def find_attribute(data: bytes, kind: int) -> bytes:
     """Return the value of the first attribute of a type, or empty bytes. Faster than `parse_attributes`."""
     offset = 0
-    while offset + 4 <= len(data):
+    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
         length, attribute_type = _ATTRIBUTE_HEADER.unpack_from(data, offset)
         if attribute_type & _NLA_TYPE_MASK == kind:
-            return data[offset + 4 : offset + length]
-        offset += _align(max(length, 4))
+            return data[offset + _ATTRIBUTE_HEADER_BYTES : offset + length]
+        offset += _align(max(length, _ATTRIBUTE_HEADER_BYTES))
     return b""
 
 
@@ -200,9 +209,9 @@ def filter_attributes(data: bytes, kinds: Sequence[int]) -> bytes:
     """Return only the attributes of the given types, still encoded."""
     selected = b""
     offset = 0
-    while offset + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, offset)
-        end = offset + _align(max(length, 4))
+    while offset + _ATTRIBUTE_HEADER_BYTES <= len(data):
+        length, kind = _ATTRIBUTE_HEADER.unpack_from(data, offset)
+        end = offset + _align(max(length, _ATTRIBUTE_HEADER_BYTES))
         if kind & _NLA_TYPE_MASK in kinds:
             selected += data[offset:end]
         offset = end

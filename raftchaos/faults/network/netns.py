@@ -1,7 +1,8 @@
 """Find and enter network namespaces, and run `nft`, `tc` and `ip` in them.
 
-A namespace is identified by its inode, so an undo step can find it even after its name or its original process is gone.
-The functions block. The reaper imports this module, so it must stay small and use only the standard library.
+A namespace is identified by its inode, so a fault can be reverted even after the namespace's name or original process
+is gone. The functions block. The reaper, a watchdog process that reverts faults, imports this module, so the module
+must stay small and use only the standard library.
 """
 
 from __future__ import annotations
@@ -185,9 +186,9 @@ def _namespace_paths() -> Iterator[str]:
     """Yield every path to a network namespace: first mounts, which include named ones, then processes."""
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/mountinfo").read_text().splitlines():
-            fields = line.split(" ")
-            if fields[3].startswith("net:["):
-                yield fields[4].replace("\\040", " ")
+            _, _, _, root, mount_point, *_ = line.split(" ")
+            if root.startswith("net:["):
+                yield mount_point.replace("\\040", " ")
     for name in os.listdir("/proc"):
         if name.isdigit():
             yield f"/proc/{name}/ns/net"

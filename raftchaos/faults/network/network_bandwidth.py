@@ -37,12 +37,16 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
         )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Revert the limit. The counter `touched` is zero unless the limit delayed or dropped a packet."""
+        """Revert the limit, and return the fault's counters.
+
+        `held_up` counts how often packets were delayed. `touched`, the number of affected packets, is reported as zero
+        unless the limit delayed or dropped a packet.
+        """
         injection = self._injections.get((key, target))
         if injection is not None and injection.uses_qdisc and injection.may_be_active:
-            injection.effect["held_up"] = injection.effect.get("held_up", 0) + await run_blocking(
-                self._count_overlimits, injection.location
-            )
+            earlier_count = injection.effect.get("held_up", 0)
+            overlimit_count = await run_blocking(self._count_overlimits, injection.location)
+            injection.effect["held_up"] = earlier_count + overlimit_count
         effect = await super().revert(key, target)
         return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
 
@@ -53,7 +57,7 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
             return 0
 
     def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkBandwidthParameters) -> None:
-        """Add the rate-limited class."""
+        """Add the rate-limited traffic class to the interface's queueing discipline."""
         tc.add_limit(namespace, interface, self._handle, _bytes_per_second(parameters), self._host.inherited_fds)
 
 

@@ -23,11 +23,11 @@ class NetworkDelay(TcFault[NetworkDelayParameters]):
         return "outgoing"
 
     def packet_action(self, parameters: NetworkDelayParameters) -> PacketAction:
-        """Assign the packets to the delayed class."""
+        """Assign the packets to the traffic class that delays them."""
         return PacketAction(outgoing=classifying_statements(tc.class_transitions(self._handle, self.qdisc_part)))
 
     def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkDelayParameters) -> None:
-        """Add the delayed classes."""
+        """Add the delaying traffic classes to the interface's queueing discipline."""
         tc.add_delay(namespace, interface, self._handle, netem_arguments(parameters), self._host.inherited_fds)
 
 

@@ -1,6 +1,11 @@
 """The base classes of the faults that consist of nftables rules.
 
-The rules match packets by host, port and interface, count them, and expire with the lease.
+The rules match packets by host, port and interface, count them, and expire with the *lease*, the time until which the
+node may keep faults active.
+
+An *injection* is one fault on one target. Its *effect* is a set of counters, of which `touched` is the number of
+affected packets. Its *undo steps* are plain data that let the *reaper*, a watchdog process, revert it. A *peer* is the
+raftchaos daemon on a node.
 
 `PacketFilterFault` is the ready-made subclass for faults that only drop or reject packets.
 """
@@ -50,7 +55,7 @@ class TargetLocation:
     namespace: NetNamespace
     interface: str
     allows_self_harm: bool
-    """Whether the experiment has disarmed the `selfHarm` safety check."""
+    """Whether the experiment has turned off the `selfHarm` safety check, which keeps the peer reachable."""
     interface_index: int = 0
     """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
 
@@ -68,7 +73,7 @@ class NetworkInjection:
     is_installed: bool = False
     """Whether the rules are known to exist and their deletion has not begun."""
     expires_at: float = 0.0
-    """The end of the lease that the kernel currently knows (CLOCK_BOOTTIME)."""
+    """The time at which the kernel will deactivate the rules, in seconds of CLOCK_BOOTTIME."""
     lost_reason: str = ""
     """The reason why the injection ended without being reverted, or an empty string."""
     namespace_fd: int | None = None
@@ -106,11 +111,11 @@ class NftFault(CatalogueFault[P], Generic[P]):
         """Return the action to apply to the selected packets."""
 
     def locate_targets(
-        self, parameters: P, namespace: NetNamespace, disarmed: bool, networks: Sequence[Network]
+        self, parameters: P, namespace: NetNamespace, allows_self_harm: bool, networks: Sequence[Network]
     ) -> dict[str, TargetLocation]:
         """Return the location of each target in a namespace, by target name.
 
-        `disarmed` says whether the experiment has turned off the `selfHarm` safety check. `networks` holds the
+        `allows_self_harm` says whether the experiment has turned off the `selfHarm` safety check. `networks` holds the
         addresses of the remote hosts. Raises `NotFound` or `Refused`.
         """
         interface = parameters.interface or ""
@@ -118,7 +123,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
             target_resolver.check_interface(namespace, interface)
         return {
             target_resolver.target_name("network", namespace, parameters, parameters.remote_hosts): TargetLocation(
-                namespace, interface, disarmed
+                namespace, interface, allows_self_harm
             )
         }
 
@@ -185,12 +190,12 @@ class NftFault(CatalogueFault[P], Generic[P]):
         networks, host_names = host_resolver.split_hosts(parameters.remote_hosts or ())
         networks += await host_resolver.resolve_names(host_names)
 
-        async def check(addresses: Sequence[Network]) -> None:
-            """Authorize the addresses, because a name may resolve differently than when it was last checked."""
+        async def authorize(addresses: Sequence[Network]) -> None:
+            """Check the permission for these addresses. A name may resolve differently than at the last check."""
             if host_names:
                 await check_discovered_target(target, parameters.with_remote_hosts(list(map(str, addresses))))
 
-        await check(networks)
+        await authorize(networks)
         cluster_endpoints, cluster_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         cluster_endpoints += await host_resolver.resolve_endpoints(cluster_names)
         packet_match = replace(
@@ -212,7 +217,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
 
             async def add_addresses(addresses: list[Network]) -> None:
                 self._checked_match(parameters, injection.location, addresses, cluster_endpoints)
-                await check(addresses)
+                await authorize(addresses)
                 hosts = ruleset.render_host_sets(self._table, injection.name, addresses)
                 await self._translate_errors(
                     run_blocking(refill_sets, injection.location.namespace, hosts, self._host.inherited_fds)

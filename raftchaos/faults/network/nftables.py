@@ -1,15 +1,18 @@
 """Read and change the nftables objects of injections in batches, directly over netlink.
 
-The `nft` tool reads all existing rules before each command, and starts over if they change in the meantime. The few
-netlink messages sent here take milliseconds and need no subprocess. An injection is identified by its peer's table and
-by the common prefix of its objects' names (see `raftchaos.faults.network.rule_names`). The small integers passed to
-`encode_attribute` are the NFTA_* attribute types of linux/netfilter/nf_tables.h. Type 1 is usually the table's name.
+An *injection* is one fault on one target. It is identified by an nftables table and by the common prefix of its
+objects' names (see `raftchaos.faults.network.rule_names`). Its rules apply only while its set `live` has elements, and
+those elements expire unless they are renewed.
 
-The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
-error. The reaper imports this module, so it may use only the standard library.
+The `nft` tool reads all existing rules before each command, and starts over if they change in the meantime. The few
+netlink messages sent here take milliseconds and need no subprocess.
 
 New rules are still encoded by `nft`. The tool runs in an empty network namespace, where it has no existing rules to
 read. The encoded rules are then exported from there and sent to the target namespace.
+
+The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
+error. The reaper, a watchdog process that reverts faults, imports this module, so the module may use only the standard
+library.
 """
 
 from __future__ import annotations
@@ -56,9 +59,31 @@ _GET_OBJECT = 19
 _DELETE_OBJECT = 20
 _NLM_F_CREATE = 0x400
 _NLM_F_APPEND = 0x800
+
+# The NFTA_* attribute types of the same header.
+_TABLE_NAME = 1  # All object types use this number for the name of their table.
+_CHAIN_NAME = 3
+_RULE_CHAIN = 2
+_RULE_EXPRESSIONS = 4
+_RULE_USER_DATA = 7
+_SET_NAME = 2  # Lists of set elements use the same number.
+_SET_USER_DATA = 13
+_SET_ELEMENTS = 3
+_LIST_ITEM = 1
+_ELEMENT_KEY = 1
+_ELEMENT_TIMEOUT = 4
+_DATA_VALUE = 1
+_OBJECT_NAME = 2
+_OBJECT_TYPE = 3
+_OBJECT_DATA = 4
+_COUNTER_BYTES = 1
+_COUNTER_PACKETS = 2
+_GENERATION_ID = 1
+
+_NFT_OBJECT_COUNTER: Final = 1
 _PROTOCOLS: Final = (2, 10)
 """NFPROTO_IPV4 and NFPROTO_IPV6, the elements of an injection's `live` set."""
-_COUNTER_TYPE_ATTRIBUTE: Final = encode_attribute(3, struct.pack(">I", 1))
+_COUNTER_TYPE_ATTRIBUTE: Final = encode_attribute(_OBJECT_TYPE, struct.pack(">I", _NFT_OBJECT_COUNTER))
 _MAX_BATCH_SIZE: Final = 250
 """The limit on injections per transaction, so that the kernel's replies fit into a default socket buffer."""
 _NFTA_SET_ID: Final = 10
@@ -72,15 +97,16 @@ _EXPORTED_OBJECT_TYPES: Final = (
 )
 """The object types that must exist before set elements and rules can be created.
 
-Each entry holds the message that lists the objects, the message that creates one, and the attributes to copy. The
-kernel reports more attributes than these, but rejects some of them in a request.
+Each entry holds the message that lists the objects, the message that creates one, and the NFTA_* numbers of the
+attributes to copy. The kernel reports more attributes than these, but rejects some of them in a request.
 """
 _INJECTION_OBJECT_TYPES: Final = (
-    (_DELETE_CHAIN, _GET_CHAIN, 3),
-    (_DELETE_SET, _GET_SET, 2),
-    (_DELETE_OBJECT, _GET_OBJECT, 2),
+    (_DELETE_CHAIN, _GET_CHAIN, _CHAIN_NAME),
+    (_DELETE_SET, _GET_SET, _SET_NAME),
+    (_DELETE_OBJECT, _GET_OBJECT, _OBJECT_NAME),
 )
 """The object types that an injection owns: the delete message, the list message, and the name attribute."""
+_NAME_ATTRIBUTE_BY_DELETE_TYPE: Final = {kind: attribute for kind, _, attribute in _INJECTION_OBJECT_TYPES}
 _MAX_DELETE_ATTEMPTS: Final = 20
 
 NamespacedScript = tuple[NetNamespace, str]
@@ -89,30 +115,32 @@ NamespacedScript = tuple[NetNamespace, str]
 
 def list_tables() -> list[str]:
     """Return the names of all tables of the inet family."""
-    return [decode_string(parse_attributes(body)[1]) for body in netlink.dump(_GET_TABLE)]
+    return [decode_string(parse_attributes(body)[_TABLE_NAME]) for body in netlink.dump(_GET_TABLE)]
 
 
 def list_live(table: str) -> dict[str, str]:
     """Return the comment of each active injection in a table, by injection name."""
     comments = {}
-    for body in _query(_GET_SET, encode_attribute(1, table)):
+    for body in _query(_GET_SET, encode_attribute(_TABLE_NAME, table)):
         attributes = parse_attributes(body)
-        name, _, suffix = decode_string(attributes[2]).partition(".")
+        name, _, suffix = decode_string(attributes[_SET_NAME]).partition(".")
         if suffix == "live" and is_live(table, name):
-            comments[name] = _parse_comment(attributes.get(13, b""))
+            comments[name] = _parse_comment(attributes.get(_SET_USER_DATA, b""))
     return comments
 
 
 def is_live(table: str, name: str) -> bool:
     """Return whether an injection's rules are active, which means that its `live` set has elements."""
-    return any(parse_attributes(body).get(3) for body in _query(_GET_ELEMENT, _live_set_attributes(table, name)))
+    return any(
+        parse_attributes(body).get(_SET_ELEMENTS) for body in _query(_GET_ELEMENT, _live_set_attributes(table, name))
+    )
 
 
 def read_table_counters(table: str) -> dict[str, dict[str, tuple[int, int]]]:
     """Return the (packets, bytes) of all counters in a table, by injection name and counter name."""
     counts: dict[str, dict[str, tuple[int, int]]] = {}
-    for body in _query(_GET_OBJECT, encode_attribute(1, table) + _COUNTER_TYPE_ATTRIBUTE):
-        name, _, counter_name = decode_string(parse_attributes(body)[2]).partition(".")
+    for body in _query(_GET_OBJECT, encode_attribute(_TABLE_NAME, table) + _COUNTER_TYPE_ATTRIBUTE):
+        name, _, counter_name = decode_string(parse_attributes(body)[_OBJECT_NAME]).partition(".")
         counts.setdefault(name, {})[counter_name] = _parse_counter(body)
     return counts
 
@@ -123,7 +151,9 @@ def read_counters(table: str, name: str, counter_names: Sequence[str]) -> dict[s
     for counter_name in counter_names:
         for body in _query(
             _GET_OBJECT,
-            encode_attribute(1, table) + encode_attribute(2, f"{name}.{counter_name}") + _COUNTER_TYPE_ATTRIBUTE,
+            encode_attribute(_TABLE_NAME, table)
+            + encode_attribute(_OBJECT_NAME, f"{name}.{counter_name}")
+            + _COUNTER_TYPE_ATTRIBUTE,
             single=True,
         ):
             counts[counter_name] = _parse_counter(body)
@@ -133,8 +163,9 @@ def read_counters(table: str, name: str, counter_names: Sequence[str]) -> dict[s
 def delete(table: str, names: Sequence[str]) -> dict[str, str]:
     """Delete injections from a table, and delete the table along with its last injection.
 
-    The transaction is tied to the generation of the rules that was read. If the rules have changed since, the kernel
-    rejects it and this function starts over, so rules that were just added are never deleted with the table.
+    The transaction names the ruleset's *generation* (its version number) at the time of reading. If the rules have
+    changed since then, the kernel rejects the transaction and this function starts over. Rules that were just added are
+    therefore never deleted with the table.
 
     Returns:
         The error message for each injection that could not be deleted. A missing injection counts as deleted.
@@ -142,13 +173,13 @@ def delete(table: str, names: Sequence[str]) -> dict[str, str]:
     failures: dict[str, str] = {}
     to_delete = set(names)
     for _ in range(_MAX_DELETE_ATTEMPTS + len(names) // _MAX_BATCH_SIZE):
-        generation = parse_attributes(netlink.get(_GET_GENERATION)[0])[1]
+        generation = parse_attributes(netlink.get(_GET_GENERATION)[0])[_GENERATION_ID]
         objects = _list_injection_objects(table)
         empties_table = objects.keys() <= to_delete
         existing = [name for name in objects if name in to_delete]
         batch = existing if empties_table else existing[:_MAX_BATCH_SIZE]
         groups = (
-            [[(_DELETE_TABLE, 0, encode_attribute(1, table))]]
+            [[(_DELETE_TABLE, 0, encode_attribute(_TABLE_NAME, table))]]
             if empties_table
             else [_deletion_messages(table, objects[name]) for name in batch]
         )
@@ -175,7 +206,7 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
     """
     milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
     old_elements = _live_elements(b"")
-    new_elements = _live_elements(encode_attribute(4, milliseconds))
+    new_elements = _live_elements(encode_attribute(_ELEMENT_TIMEOUT, milliseconds))
     failures: dict[str, str] = {}
     for start in range(0, len(names), _MAX_BATCH_SIZE):
         batch = {name: _live_set_attributes(table, name) for name in names[start : start + _MAX_BATCH_SIZE]}
@@ -193,7 +224,7 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
 
 
 def expire(table: str, name: str) -> None:
-    """Deactivate an injection as if its lease had ended. A missing injection is not an error."""
+    """Deactivate an injection as if it had expired. A missing injection is not an error."""
     netlink.transact([[(_DELETE_ELEMENT, 0, _live_set_attributes(table, name) + _live_elements(b""))]])
 
 
@@ -206,17 +237,17 @@ def export_ruleset() -> list[NetlinkMessage]:
             set_id = b""
             if create_type == _NEW_SET:
                 set_id = encode_attribute(_NFTA_SET_ID, struct.pack(">I", number))
-                elements += netlink.dump(_GET_ELEMENT, filter_attributes(body, (1, 2)))
+                elements += netlink.dump(_GET_ELEMENT, filter_attributes(body, (_TABLE_NAME, _SET_NAME)))
             messages.append((create_type, _NLM_F_CREATE, filter_attributes(body, attribute_types) + set_id))
             if create_type == _NEW_SET:
-                messages.append((_DELETE_ELEMENT, 0, filter_attributes(body, (1, 2))))
+                messages.append((_DELETE_ELEMENT, 0, filter_attributes(body, (_TABLE_NAME, _SET_NAME))))
             if create_type == _NEW_CHAIN:
-                messages.append(
-                    (_DELETE_RULE, 0, filter_attributes(body, (1,)) + encode_attribute(2, parse_attributes(body)[3]))
-                )
-    messages += [(_NEW_ELEMENT, _NLM_F_CREATE, body) for body in elements if parse_attributes(body).get(3)]
+                chain_attribute = encode_attribute(_RULE_CHAIN, parse_attributes(body)[_CHAIN_NAME])
+                messages.append((_DELETE_RULE, 0, filter_attributes(body, (_TABLE_NAME,)) + chain_attribute))
+    messages += [(_NEW_ELEMENT, _NLM_F_CREATE, body) for body in elements if parse_attributes(body).get(_SET_ELEMENTS)]
+    rule_attributes = (_TABLE_NAME, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USER_DATA)
     return messages + [
-        (_NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, filter_attributes(body, (1, 2, 4, 7)))
+        (_NEW_RULE, _NLM_F_CREATE | _NLM_F_APPEND, filter_attributes(body, rule_attributes))
         for body in netlink.dump(_GET_RULE)
     ]
 
@@ -229,7 +260,7 @@ def import_ruleset(messages: Sequence[NetlinkMessage]) -> None:
 
 def import_set_elements(messages: Sequence[NetlinkMessage]) -> None:
     """Replace the elements of existing sets with the exported ones, without creating any set."""
-    import_ruleset([message for message in messages if message[0] in (_NEW_ELEMENT, _DELETE_ELEMENT)])
+    import_ruleset([(kind, flags, body) for kind, flags, body in messages if kind in (_NEW_ELEMENT, _DELETE_ELEMENT)])
 
 
 def _query(kind: int, body: bytes, *, single: bool = False) -> list[bytes]:
@@ -247,27 +278,27 @@ def _list_injection_objects(table: str) -> dict[str, list[tuple[int, bytes]]]:
     objects: dict[bytes, list[tuple[int, bytes]]] = {}
     encoded_table = table.encode() + b"\0"
     for delete_type, list_type, name_attribute in _INJECTION_OBJECT_TYPES:
-        for body in _query(list_type, encode_attribute(1, table)):
+        for body in _query(list_type, encode_attribute(_TABLE_NAME, table)):
             full_name = find_attribute(body, name_attribute)
             prefix, _, suffix = full_name.partition(b".")
-            if suffix and find_attribute(body, 1) == encoded_table:  # The kernel lists the chains of all tables.
+            # The table is compared because the kernel lists the chains of all tables.
+            if suffix and find_attribute(body, _TABLE_NAME) == encoded_table:
                 objects.setdefault(prefix, []).append((delete_type, full_name))
     return {decode_string(prefix): entries for prefix, entries in objects.items()}
 
 
 def _deletion_messages(table: str, objects: Sequence[tuple[int, bytes]]) -> list[NetlinkMessage]:
     """Return the messages that delete an injection's objects. Rules come first, as they refer to the rest."""
-    table_attribute = encode_attribute(1, table)
+    table_attribute = encode_attribute(_TABLE_NAME, table)
     messages = [
-        (_DELETE_RULE, 0, table_attribute + encode_attribute(2, full_name))
+        (_DELETE_RULE, 0, table_attribute + encode_attribute(_RULE_CHAIN, full_name))
         for kind, full_name in objects
         if kind == _DELETE_CHAIN
     ]
     for kind, full_name in objects:
-        name_attribute = encode_attribute(3, full_name) if kind == _DELETE_CHAIN else encode_attribute(2, full_name)
-        messages.append(
-            (kind, 0, table_attribute + name_attribute + (_COUNTER_TYPE_ATTRIBUTE if kind == _DELETE_OBJECT else b""))
-        )
+        name_attribute = encode_attribute(_NAME_ATTRIBUTE_BY_DELETE_TYPE[kind], full_name)
+        type_attribute = _COUNTER_TYPE_ATTRIBUTE if kind == _DELETE_OBJECT else b""
+        messages.append((kind, 0, table_attribute + name_attribute + type_attribute))
     return messages
 
 
@@ -276,19 +307,20 @@ def _describe_errors(names: Sequence[str], errors: dict[int, int]) -> dict[str, 
 
 
 def _live_set_attributes(table: str, name: str) -> bytes:
-    return encode_attribute(1, table) + encode_attribute(2, f"{name}.live")
+    return encode_attribute(_TABLE_NAME, table) + encode_attribute(_SET_NAME, f"{name}.live")
 
 
 def _live_elements(extra_attributes: bytes) -> bytes:
-    keys = (encode_attribute(1, encode_attribute(1, bytes([protocol])), nested=True) for protocol in _PROTOCOLS)
-    return encode_attribute(
-        3, b"".join(encode_attribute(1, key + extra_attributes, nested=True) for key in keys), nested=True
-    )
+    elements = b""
+    for protocol in _PROTOCOLS:
+        key = encode_attribute(_ELEMENT_KEY, encode_attribute(_DATA_VALUE, bytes([protocol])), nested=True)
+        elements += encode_attribute(_LIST_ITEM, key + extra_attributes, nested=True)
+    return encode_attribute(_SET_ELEMENTS, elements, nested=True)
 
 
 def _parse_counter(body: bytes) -> tuple[int, int]:
-    counts = parse_attributes(parse_attributes(body)[4])
-    return int.from_bytes(counts[2], "big"), int.from_bytes(counts[1], "big")
+    counts = parse_attributes(parse_attributes(body)[_OBJECT_DATA])
+    return int.from_bytes(counts[_COUNTER_PACKETS], "big"), int.from_bytes(counts[_COUNTER_BYTES], "big")
 
 
 def _parse_comment(user_data: bytes) -> str:
@@ -329,7 +361,7 @@ def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) ->
 
 
 def refill_sets(namespace: NetNamespace, script: str, fds: Sequence[int] = ()) -> None:
-    """Replace the elements of existing sets with those of a script that creates only these sets.
+    """Replace the elements of existing sets. `script` must define those sets and nothing else.
 
     Raises `NamespaceGoneError` or `CommandError`.
     """

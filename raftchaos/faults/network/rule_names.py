@@ -1,7 +1,8 @@
 """Name the nftables objects of one injection and build the `nft -f` script that creates them.
 
-A peer has one table per network namespace. The name of each set, counter and chain of an injection starts with the
-injection's name and a dot. Objects without a dot in their names are shared by all injections.
+An *injection* is one fault on one target. Each raftchaos daemon has one table per network namespace, which holds all
+its injections. An injection's sets, counters and chains are named `<injection name>.<suffix>`. Objects without a dot in
+their names are shared by all injections.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ class NftScriptBuilder:
         self._table = table
         self._prefix = prefix
         self._declarations: dict[str, None] = {f"add table inet {table}": None}
+        """The declarations in order. The dictionary serves as an ordered set."""
         self._rules: list[str] = []
 
     def add_live_set(self, comment: str, timeout: float) -> None:
@@ -52,9 +54,8 @@ class NftScriptBuilder:
         return "\n".join([*self._declarations, *self._rules, ""])
 
     def _declare(self, object_type: str, name: str, definition: str) -> None:
-        self._declarations[
-            f"add {object_type} inet {self._table} {name}" + (f" {{ {definition}; }}" if definition else "")
-        ] = None
+        body = f" {{ {definition}; }}" if definition else ""
+        self._declarations[f"add {object_type} inet {self._table} {name}{body}"] = None
         self._declarations[f"flush {object_type} inet {self._table} {name}"] = None
 
 

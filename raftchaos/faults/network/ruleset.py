@@ -1,6 +1,9 @@
 """Generate the nftables rules of one injection as text. The module performs no I/O.
 
-A peer has one table of the inet family per network namespace. Each injection has these objects in it:
+An *injection* is one fault on one target. The *lease* is the time until which the node may keep faults active.
+
+A *peer* (the raftchaos daemon on a node) has one table of the inet family per network namespace. Each injection has
+these objects in it:
 
 - The set `live` holds the elements ipv4 and ipv6, which expire with the lease. Every rule checks this set first, so the
   kernel itself ends the fault.
@@ -38,14 +41,14 @@ EARLY_PRIORITY: Final = -300
 LATE_PRIORITY: Final = 300
 """The priority of incoming chains, which follows all of the host's own rules."""
 DISCARD_MARK: Final = 0x72616674
-"""The mark of a locally sent packet that was rerouted to loopback to be dropped there."""
+"""The packet mark that means: drop this packet when it arrives on loopback. See `_silent_drop_statements`."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
 COUNTERS: Final = (INCOMING, OUTGOING, PASSED_COUNTER, "dropped")
 _MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
 
 _RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
-"""Rejects TCP packets except for resets, because the fault's own resets to this node arrive over loopback."""
+"""Rejects TCP packets. Resets are exempt, or the rule would also match those that it sends over loopback."""
 _REJECT_STATEMENTS: Final = {
     "tcpReset": (_RESET_STATEMENT,),
     "portUnreachable": ("{} reject with icmpx type port-unreachable",),
@@ -104,7 +107,7 @@ class RuleSpec:
 
 
 def table_name(owner: str) -> str:
-    """Return the name of a peer's table. It depends on the owner, since a machine may run several peers."""
+    """Return the name of a peer's table. It depends on the peer's ID, since a machine may run several peers."""
     return f"{TABLE_PREFIX}{hashlib.sha256(owner.encode()).hexdigest()[:8]}"
 
 
@@ -116,8 +119,8 @@ def injection_name(fault: str, key: str, target: str) -> str:
 def needs_renewal(expires_at: float, lease_end: float) -> bool:
     """Return whether rules that expire at `expires_at` should be extended now.
 
-    All faults are renewed at the same moment, once per second, because `nft` starts over whenever the rules change
-    while it reads them.
+    Only whole seconds are compared, so that all faults are renewed together, once per second. More frequent changes
+    would hinder `nft`, which starts over whenever the rules change while it reads them.
     """
     return int(lease_end) > int(expires_at)
 
@@ -143,7 +146,7 @@ def drop_action(percent: float) -> PacketAction:
     return PacketAction(
         (f"{condition}counter name {INCOMING} drop", *count_passed_statements),
         (f"{condition}counter name {OUTGOING} drop", *count_passed_statements),
-        True,
+        drops_silently=True,
     )
 
 
@@ -221,20 +224,24 @@ def render_host_sets(table: str, name: str, hosts: Sequence[Network]) -> str:
 
 
 def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, int]:
-    """Convert an injection's counters, given as (packets, bytes) by name, into its effect."""
+    """Convert nftables counters, given as (packets, bytes) by name, into the counters that the fault reports.
+
+    `touched` is the total number of affected packets.
+    """
     if not counters:
         return {"touched": 0}
-    incoming = counters.get(INCOMING, (0, 0))
-    outgoing = counters.get(OUTGOING, (0, 0))
+    packets_in, bytes_in = counters.get(INCOMING, (0, 0))
+    packets_out, bytes_out = counters.get(OUTGOING, (0, 0))
     effect = {
-        "touched": incoming[0] + outgoing[0],
-        "packets_in": incoming[0],
-        "packets_out": outgoing[0],
-        "bytes": incoming[1] + outgoing[1],
+        "touched": packets_in + packets_out,
+        "packets_in": packets_in,
+        "packets_out": packets_out,
+        "bytes": bytes_in + bytes_out,
     }
     for name in (PASSED_COUNTER, "dropped"):
-        if counters.get(name, (0, 0))[0]:
-            effect[name] = counters[name][0]
+        packets, _ = counters.get(name, (0, 0))
+        if packets:
+            effect[name] = packets
     return effect
 
 
@@ -273,7 +280,7 @@ def _silent_drop_statements(builder: NftScriptBuilder, statements: Sequence[str]
 
 
 def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence[str]) -> str:
-    """Return the statement that ends a matching rule: the only action, or a `goto` to a chain of several."""
+    """Return the end of a matching rule: the statement if there is only one, or else a `goto` to a chain of all."""
     qualified = [
         statement.replace("counter name ", f"counter name {builder.qualified_name('')}") for statement in statements
     ]
@@ -341,11 +348,13 @@ def merge_port_ranges(ports: Ports) -> Ports:
     ranges: list[tuple[int, int]] = []
     for first, last in sorted(ports):
         if ranges and first <= ranges[-1][1] + 1:
-            ranges[-1] = (ranges[-1][0], max(ranges[-1][1], last))
+            previous_first, previous_last = ranges[-1]
+            ranges[-1] = (previous_first, max(previous_last, last))
         else:
             ranges.append((first, last))
     return tuple(ranges)
 
 
 def _format_port_range(ports: tuple[int, int]) -> str:
-    return str(ports[0]) if ports[0] == ports[1] else f"{ports[0]}-{ports[1]}"
+    first, last = ports
+    return str(first) if first == last else f"{first}-{last}"

@@ -1,8 +1,9 @@
-"""The safety check that keeps a network fault from cutting off its own peer. It performs no I/O.
+"""The safety check that keeps a network fault from cutting raftchaos off from its cluster. It performs no I/O.
 
-A rule is refused if it names neither a host nor a port, if it matches all loopback traffic, or if it matches traffic
-between the peers of the cluster: connections from this peer to another peer's address, or from another peer to one of
-this peer's ports. An experiment can turn the check off with `safety.disarm: [selfHarm]`.
+A *peer* is the raftchaos daemon on a node. A rule is refused if it names neither a host nor a port, if it matches all
+loopback traffic, or if it matches traffic between the peers of the cluster: connections from this peer to another
+peer's address, or from another peer to one of this peer's ports. An experiment can turn the check off with
+`safety.disarm: [selfHarm]`.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ def split_cluster_addresses(addresses: Iterable[str]) -> tuple[list[tuple[Addres
         except ValueError:
             named_endpoints.append((host, port))
     ports = sorted({port for _, port in (*ip_endpoints, *named_endpoints)})
-    return [*ip_endpoints, *((network[0], port) for port in ports for network in _LOOPBACK_HOSTS)], named_endpoints
+    loopback_endpoints = [(network.network_address, port) for port in ports for network in _LOOPBACK_HOSTS]
+    return [*ip_endpoints, *loopback_endpoints], named_endpoints
 
 
 def check_packet_match(
@@ -92,17 +94,16 @@ def _matches_peer_traffic(
 ) -> bool:
     if packet_match.protocol in ("udp", "icmp") or not _matches_address(packet_match, address):
         return False
-    matches_outbound = _matches_port(packet_match.ports, port) and _matches_many_ephemeral_ports(
-        packet_match.local_ports, ephemeral
-    )
-    matches_inbound = any(
-        _matches_port(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports
-    ) and _matches_many_ephemeral_ports(packet_match.ports, ephemeral)
+    # An outbound connection leads from an ephemeral port to the other peer's port. An inbound one is the reverse.
+    matches_peer_port = _matches_port(packet_match.ports, port)
+    matches_outbound = matches_peer_port and _matches_many_ephemeral_ports(packet_match.local_ports, ephemeral)
+    matches_own_port = any(_matches_port(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports)
+    matches_inbound = matches_own_port and _matches_many_ephemeral_ports(packet_match.ports, ephemeral)
     return matches_outbound or matches_inbound
 
 
 def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
-    """Return whether packets to an address can match, assuming that any interface but `lo` may lead to a remote one."""
+    """Return whether packets to an address can match. Any interface but `lo` may lead to any remote address."""
     if packet_match.hosts is not None and not any(
         network.version == address.version and address in network for network in packet_match.hosts
     ):

@@ -1,7 +1,7 @@
 """List and close the TCP connections of a network namespace through sock_diag(7), as `ss --kill` does.
 
 The functions block, work in the namespace of the calling thread, and raise `CommandError` with the kernel's error. The
-reaper imports this module, so it may use only the standard library.
+reaper, a watchdog process that reverts faults, imports this module, so the module may use only the standard library.
 """
 
 from __future__ import annotations
@@ -33,9 +33,15 @@ _ESTABLISHED: Final = 1 << 1
 _INET_DIAG_INFO = 2
 _INET_DIAG_MARK = 15
 _INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII8x")  # family, socket ID, unread bytes, unacknowledged bytes
+_SOCKET_ID: Final = struct.Struct("=2s2s16s16s12x")  # local port, remote port, local address, remote address
 _TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was last sent and last received
 
-Endpoint = tuple[IPv4Address | IPv6Address, int]
+
+class Endpoint(NamedTuple):
+    """One end of a TCP connection."""
+
+    address: IPv4Address | IPv6Address
+    port: int
 
 
 class TcpSocket(NamedTuple):
@@ -47,28 +53,27 @@ class TcpSocket(NamedTuple):
     remote: Endpoint
     is_proxy_socket: bool
     idle_seconds: float
-    """The time since the last response arrived, or a negative number if an exchange seems to be in progress."""
+    """The time since the last response arrived, or a negative number if a request seems to be in progress."""
 
 
 def list_established() -> list[TcpSocket]:
     """Return all established TCP connections."""
     connections = []
     for family in (socket.AF_INET, socket.AF_INET6):
-        for body in _request(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, family, bytes(48))[1]:
-            _, socket_id, unread, unacknowledged = _INET_DIAG_MSG.unpack_from(body)
+        _, replies = _request(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, family, bytes(_SOCKET_ID.size))
+        for body in replies:
+            _, socket_id, unread_bytes, unacknowledged_bytes = _INET_DIAG_MSG.unpack_from(body)
+            local_port, remote_port, local_address, remote_address = _SOCKET_ID.unpack(socket_id)
             attributes = parse_attributes(body[_INET_DIAG_MSG.size :])
             sent_ms_ago, received_ms_ago = _TCP_INFO_AGES.unpack_from(attributes[_INET_DIAG_INFO])
-            idle_seconds = -1.0 if unread or unacknowledged or sent_ms_ago < received_ms_ago else received_ms_ago / 1000
-            endpoints = (
-                _parse_endpoint(family, socket_id[4:20], socket_id[:2]),
-                _parse_endpoint(family, socket_id[20:36], socket_id[2:4]),
-            )
+            is_busy = unread_bytes or unacknowledged_bytes or sent_ms_ago < received_ms_ago
             connections.append(
                 TcpSocket(
-                    (family, socket_id),
-                    *endpoints,
-                    attributes.get(_INET_DIAG_MARK) == struct.pack("=I", PROXY_SOCKET_MARK),
-                    idle_seconds,
+                    handle=(family, socket_id),
+                    local=_parse_endpoint(family, local_address, local_port),
+                    remote=_parse_endpoint(family, remote_address, remote_port),
+                    is_proxy_socket=attributes.get(_INET_DIAG_MARK) == struct.pack("=I", PROXY_SOCKET_MARK),
+                    idle_seconds=-1.0 if is_busy else received_ms_ago / 1000,
                 )
             )
     return connections
@@ -79,7 +84,7 @@ def list_proxied(port: int) -> list[TcpSocket]:
     connections = list_established()
     proxy_clients = {connection.remote for connection in connections if connection.is_proxy_socket}
     return [
-        connection for connection in connections if connection.remote[1] == port and connection.local in proxy_clients
+        connection for connection in connections if connection.remote.port == port and connection.local in proxy_clients
     ]
 
 
@@ -88,18 +93,23 @@ def close(connections: Iterable[TcpSocket]) -> int:
 
     Connections that are already gone do not count. The result is 0 if the kernel lacks CONFIG_INET_DIAG_DESTROY.
     """
-    return sum(not _request(_SOCK_DESTROY, _NLM_F_ACK, *connection.handle)[0] for connection in connections)
+    reset_count = 0
+    for connection in connections:
+        error_number, _ = _request(_SOCK_DESTROY, _NLM_F_ACK, *connection.handle)
+        if not error_number:
+            reset_count += 1
+    return reset_count
 
 
 def _parse_endpoint(family: int, address: bytes, port: bytes) -> Endpoint:
     if family == socket.AF_INET:
-        return IPv4Address(address[:4]), int.from_bytes(port)
-    return IPv6Address(address).ipv4_mapped or IPv6Address(address), int.from_bytes(port)
+        return Endpoint(IPv4Address(address[:4]), int.from_bytes(port))
+    return Endpoint(IPv6Address(address).ipv4_mapped or IPv6Address(address), int.from_bytes(port))
 
 
 def _request(message_type: int, flags: int, family: int, socket_id: bytes) -> tuple[int, list[bytes]]:
     """Send a sock_diag request, and return the kernel's error number and replies."""
-    body = struct.pack("=BBBxI", family, socket.IPPROTO_TCP, 1 << _INET_DIAG_INFO - 1, _ESTABLISHED) + socket_id
+    body = struct.pack("=BBBxI", family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _ESTABLISHED) + socket_id
     replies: list[bytes] = []
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as sock:

@@ -1,4 +1,8 @@
-"""Resolve the parameters of a network fault to namespaces, interfaces and target names."""
+"""Resolve the parameters of a network fault to namespaces, interfaces and target names.
+
+A *target name*, such as `network:eth0,port=80`, identifies what a fault affects. The *peer* is the raftchaos daemon
+that runs this code.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +102,7 @@ def check_interface(namespace: NetNamespace, name: str) -> None:
     available = list_interfaces(namespace)
     if name not in available:
         raise NotFound(
-            f"there is no network interface {name}; there are: {', '.join(available)}",
+            f"there is no network interface {name}; available interfaces: {', '.join(available)}",
             hint="choose another interface, or omit it to match packets on any interface",
         )
 
@@ -120,7 +124,7 @@ def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list
         UsageError: There is no such route.
         Refused: The routes cannot be read.
     """
-    if hosts and all(host.prefixlen for host in hosts):
+    if hosts and all(host.prefixlen > 0 for host in hosts):
         routes = [route for host in hosts for route in _routes_to(namespace, host)]
     else:
         routes = [
@@ -131,20 +135,21 @@ def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list
     if not devices:
         available = ", ".join(list_interfaces(namespace))
         raise UsageError(
-            "no interface was given, and no route says which one to use",
+            "no interface was given, and none could be determined from the routing table",
             hint=f"specify an interface; available: {available}",
         )
     return devices
 
 
 def _routes_to(namespace: NetNamespace, host: Network) -> list[dict[str, Any]]:
-    """Return the route that the kernel would choose for a host, and for a network also the routes to its subnets."""
+    """Return the route that the kernel would choose for a host. For a network, add the routes to its subnets."""
     routes = (
         _run_ip(namespace, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
     )
     # There may be no route, as for an IPv6 address on a machine without IPv6.
     with contextlib.suppress(Refused):
-        routes += _run_ip(namespace, "route", "get", str(host[min(1, host.num_addresses - 1)]))
+        first_host_address = host[min(1, host.num_addresses - 1)]
+        routes += _run_ip(namespace, "route", "get", str(first_host_address))
     return routes
 
 

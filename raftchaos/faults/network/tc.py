@@ -1,7 +1,8 @@
-"""Manage the peer's queueing discipline (qdisc), which limits and delays packets, with `tc`.
+"""Manage the queueing discipline (qdisc) that limits and delays packets, with `tc`.
 
-The root is an htb qdisc that passes packets unchanged by default. The nftables rules of an active fault select a class
-by setting a packet's priority. With H as the peer's handle, the hierarchy is:
+Each *peer* (raftchaos daemon) installs its own qdisc. The root is an htb qdisc that passes packets unchanged by
+default. The nftables rules of an active fault select a class by setting a packet's priority. With H as the peer's
+handle, the hierarchy is:
 
     H:            root
       H:1         the link: the rate limit, or unlimited if only a delay is active
@@ -10,8 +11,8 @@ by setting a packet's priority. With H as the peer's handle, the hierarchy is:
       H:20        delayed: netem
 
 The two parts, limit and delay, can be added and removed independently. A root qdisc that the host has configured is
-never changed. The functions block. The reaper imports this module, so it must stay small and use only the standard
-library.
+never changed. The functions block. The reaper, a watchdog process that reverts faults, imports this module, so the
+module must stay small and use only the standard library.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ DELAYED_CLASS: Final = "20"
 COMBINED_CLASS: Final = "30"
 _LINK_CLASS: Final = "1"
 _GUARANTEED_RATE: Final = "1000bps"
-"""The rate of a child class without borrowing. It is negligible, so that the link's rate applies."""
+"""The rate that a child class is guaranteed. It is negligible, so the class borrows from the link's rate."""
 _UNLIMITED_RATE: Final = "rate 12500000000bps"
 """A rate of 100 Gbit/s. In `tc`, "bps" means bytes per second."""
 _UNLIMITED_CEIL: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
@@ -48,7 +49,7 @@ _MIN_QUEUE_PACKETS: Final = 10
 _MAX_GSO_BYTES: Final = 65_536
 """The largest unsegmented packet that the kernel passes to a qdisc."""
 _SEGMENTING_RATE: Final = "rate 125000000bps"
-"""1 Gbit/s, far above the rate of any link whose queue is short enough to need segmentation."""
+"""The rate of the tbf qdisc that only splits large packets: 1 Gbit/s, far above any limit that needs it."""
 _BURST_SECONDS: Final = 0.004
 _MIN_BURST_BYTES: Final = 3_000
 _NETEM_QUEUE_PACKETS: Final = 100_000
@@ -68,7 +69,7 @@ class ForeignQdiscError(Exception):
 
 
 def handle_of(owner: str) -> str:
-    """Return a peer's qdisc handle, by which peers on one machine tell their qdiscs apart."""
+    """Derive a qdisc handle from a peer's ID, so that peers on one machine can tell their qdiscs apart."""
     number = int.from_bytes(hashlib.sha256(owner.encode()).digest()[:2], "big")
     return f"{0x8000 + number % 0x7F00:x}:"
 
@@ -140,14 +141,14 @@ def _add_delay(namespace: NetNamespace, interface: str, handle: str, netem: Sequ
     leaf = f"netem {' '.join(netem)} limit {_NETEM_QUEUE_PACKETS}"
     # The kernel does not accept a second netem next to one that duplicates packets.
     combined_leaf = f"pfifo limit {_FIFO_QUEUE_PACKETS}" if "duplicate" in netem else leaf
+    link_commands = []
+    if LIMITED_CLASS not in (classes or ()):
+        link_options = f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"
+        link_commands.append(_class_command(interface, handle, "", _LINK_CLASS, link_options))
     _run_tc(
         namespace,
         *_root_commands(interface, handle, classes),
-        *(
-            []
-            if LIMITED_CLASS in (classes or ())
-            else [_class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")]
-        ),
+        *link_commands,
         _class_command(interface, handle, "", DELAYED_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"),
         _leaf_command(interface, handle, DELAYED_CLASS, leaf),
         _class_command(
@@ -171,7 +172,7 @@ def interface_name(namespace: NetNamespace, index: int) -> str | None:
 
 
 def remove_part(namespace: NetNamespace, interface: str, handle: str, part: str) -> None:
-    """Remove the limit or the delay, and the whole qdisc with the last part. A missing qdisc is ignored."""
+    """Remove the limit or the delay. If neither remains, remove the whole qdisc. A missing qdisc is ignored."""
     with _qdisc_lock:
         _remove_part(namespace, interface, handle, part)
 
@@ -183,7 +184,8 @@ def _remove_part(namespace: NetNamespace, interface: str, handle: str, part: str
         return
     if classes is None:
         return
-    if (DELAYED_CLASS if part == LIMIT else LIMITED_CLASS) not in classes:
+    other_part_class = DELAYED_CLASS if part == LIMIT else LIMITED_CLASS
+    if other_part_class not in classes:
         _run_tc(namespace, f"qdisc del dev {interface} root handle {handle}")
     elif part == LIMIT and LIMITED_CLASS in classes:
         link = _class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")
@@ -227,4 +229,4 @@ def _mtu(interface: str) -> int:
         try:
             return int(struct.unpack("16si12x", fcntl.ioctl(sock, _SIOCGIFMTU, request))[1])
         except OSError as error:
-            raise CommandError(f"the interface {interface} did not report its MTU: {error.strerror}") from None
+            raise CommandError(f"cannot read the MTU of the interface {interface}: {error.strerror}") from None

@@ -1,6 +1,7 @@
 """The base class of the faults that need a queueing discipline (qdisc) in addition to nftables rules.
 
-The rules assign the matched packets to a class of the peer's qdisc, which limits or delays them.
+The rules assign the matched packets to a class of a qdisc that raftchaos installs, which limits or delays them. An
+*injection* is one fault on one interface. Its *undo steps* are plain data that tell another process how to revert it.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class TcFault(NftFault[P], Generic[P]):
         return build_packet_match(parameters, interface, self.direction(parameters))
 
     def locate_targets(
-        self, parameters: P, namespace: NetNamespace, disarmed: bool, networks: Sequence[Network]
+        self, parameters: P, namespace: NetNamespace, allows_self_harm: bool, networks: Sequence[Network]
     ) -> dict[str, TargetLocation]:
         """Return one target per interface. Raises `Refused` if the host has configured its own qdisc there."""
         if parameters.interface is not None:
@@ -68,7 +69,9 @@ class TcFault(NftFault[P], Generic[P]):
         if missing:
             raise NotFound(f"the interface {missing[0]} no longer exists")
         return {
-            target_resolver.interface_target(namespace, name): TargetLocation(namespace, name, disarmed, indexes[name])
+            target_resolver.interface_target(namespace, name): TargetLocation(
+                namespace, name, allows_self_harm, indexes[name]
+            )
             for name in interfaces
         }
 
@@ -93,10 +96,10 @@ class TcFault(NftFault[P], Generic[P]):
             return
         interface = injection.location.interface
         try:
-            if (
-                await run_blocking(tc.interface_name, injection.location.namespace, injection.location.interface_index)
-                != interface
-            ):
+            current_name = await run_blocking(
+                tc.interface_name, injection.location.namespace, injection.location.interface_index
+            )
+            if current_name != interface:
                 raise NotFound(f"the interface {interface} no longer exists or was renamed")
             await run_blocking(self.install_classes, injection.location.namespace, interface, parameters)
             injection.uses_qdisc = True
@@ -116,7 +119,7 @@ class TcFault(NftFault[P], Generic[P]):
         ]:
             effect_before = injection.effect
             has_qdisc = await run_blocking(self._has_qdisc, injection.location)
-            # A new effect object means that a pulse has injected the fault again during the check.
+            # A new effect object means that the fault was reverted and injected again during the check.
             if not has_qdisc and injection.effect is effect_before:
                 injection.lost_reason = "its queueing discipline was deleted"
         return await super().ended_early()
@@ -126,7 +129,7 @@ class TcFault(NftFault[P], Generic[P]):
             return tc.read_classes(location.namespace, location.interface, self._handle) is not None
         except ForeignQdiscError:
             return False
-        except (CommandError, NamespaceGoneError):  # The interface is gone or cannot be read.
+        except (CommandError, NamespaceGoneError):  # A missing or unreadable interface is not reported.
             return True
 
     def _needs_qdisc(self, parameters: P) -> bool:

@@ -1,6 +1,8 @@
 """The undo steps of the network faults.
 
-The reaper imports this module, so it may use only the standard library.
+An *injection* is one fault on one target, and an *undo step* is a dictionary that says how to revert it. Its *effect*
+is a set of counters that record what it did. The reaper, a watchdog process that executes undo steps, imports this
+module, so the module may use only the standard library.
 """
 
 from __future__ import annotations
@@ -74,8 +76,8 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
 def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
     """Delete the rules that redirect a pod's outgoing connections to the step's `port`.
 
-    The redirected connections would hang without the rules, so they are closed first. The copies of the pod's keys in
-    the step's `folder` are deleted too. Raises `RevertFailed`.
+    The redirected connections would hang without the rules, so they are closed first. The copies of the pod's TLS keys
+    in the step's `folder` are deleted too. Raises `RevertFailed`.
     """
     with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):  # Deleting the rules matters more.
         expire_rules(step)
@@ -90,14 +92,14 @@ def expire_rules(step: dict[str, Any]) -> None:
         with contextlib.suppress(NamespaceGoneError):
             netns.call_in(namespace_of_step(step), partial(nftables.expire, str(step["table"]), str(step["name"])))
     except CommandError as error:
-        raise RevertFailed(f"the rules {step['name']} cannot be turned off: {error}") from None
+        raise RevertFailed(f"the rules {step['name']} cannot be deactivated: {error}") from None
 
 
 def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
     """Remove one `part` (limit or delay) of the qdisc `handle`, and the whole qdisc if no other part remains.
 
     The interface is found by its `index`, because it may have been renamed. A missing interface or qdisc counts as
-    reverted, and a foreign qdisc is left alone.
+    reverted, and a qdisc that raftchaos did not install is left alone.
     """
     namespace = namespace_of_step(step)
     index = int(step["index"])
@@ -118,7 +120,7 @@ def _remove_qdisc_part(namespace: NetNamespace, index: int, interface: str, step
         tc.remove_part(namespace, interface, str(step["handle"]), str(step["part"]))
     except CommandError as error:
         if not error.is_not_found or tc.interface_name(namespace, index) not in (None, interface):
-            raise  # The interface has just been renamed. The next attempt will find it.
+            raise  # Either `tc` failed, or the interface was just renamed and the next attempt will find it.
 
 
 def read_effect(namespace: NetNamespace, table: str, name: str) -> dict[str, int]:

@@ -4,7 +4,8 @@ An *executable plug-in* is a directory with the programs `inject` and `revert`, 
 `--plugins` option names. Documents select one through the fault type `custom`.
 
 - `custom` implements that fault type.
-- `executables` defines the programs' environment, and runs `revert` for the main process and the reaper.
+- `executables` defines the programs' environment, and runs `revert` for the main process and for its watchdog, the
+  reaper.
 
 A *package plug-in* is an installed Python package that registers a fault type of its own.
 

@@ -1,6 +1,10 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
-Its parameters are defined in `raftchaos.model.faults.host.custom`.
+An *injection* is one use of the fault, identified by a key and a target. Its *undo step* is plain data that lets the
+reaper (the watchdog process) run `revert` if the peer dies. The counter `touched` says how many things the fault
+affected.
+
+The fault's parameters are defined in `raftchaos.model.faults.host.custom`.
 """
 
 from __future__ import annotations
@@ -52,11 +56,13 @@ class CustomFault(CatalogueFault[CustomParameters]):
         for executable in executables.EXECUTABLE_NAMES:
             problem = validate_executable(directory / executable)
             if problem:
-                raise Refused(f"the plug-in {name} is not run: {problem}", hint="correct its owner and permissions")
+                raise Refused(
+                    f"refusing to run the plug-in {name}: {problem}", hint="correct its owner and permissions"
+                )
         return (TARGET_PREFIX + name,)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that runs the `revert` executable. The executor fills in the parameters."""
+        """Return the step that runs the `revert` executable. The caller fills in its empty `parameters`."""
         folder = str(self._plugin_directory(target.removeprefix(TARGET_PREFIX)))
         token = process_tree.make_token(self._host.owner_id, key, target)
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}

@@ -1,11 +1,12 @@
 """Runs the `inject` and `revert` executables of a `custom` fault.
 
 Both receive the environment variables RAFTCHAOS_KEY (identifies the injection), RAFTCHAOS_TARGET and
-RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (seconds of CLOCK_BOOTTIME).
-Exit code 0 means success. The last line that `revert` prints may be a JSON object of effect counters, including
-`touched`, which is zero if the fault had no effect.
+RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (the fault's current deadline,
+in seconds of CLOCK_BOOTTIME). Exit code 0 means success. The last line that `revert` prints may be a JSON object of
+effect counters, including `touched`, the number of things that the fault affected.
 
-The reaper imports this module, so it must not use third-party libraries.
+A `step` is the undo step that the fault wrote to the undo journal. The reaper, the watchdog process that executes such
+steps, imports this module, so the module must not use third-party libraries.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
-"""Together with the time to kill leftover processes, this fits into the fault's declared revert time."""
+"""How long `revert` may run. With the time to kill leftover processes, this must fit in `Fault.revert_seconds`."""
 _LEFTOVER_KILL_TIMEOUT_SECONDS: Final = 0.25
 _KILL_WAIT_SECONDS: Final = 0.2
 """How long to wait for a killed `revert`. If it is blocked in the kernel, it exits later."""
@@ -113,6 +114,5 @@ def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
                 process.wait(_KILL_WAIT_SECONDS)
             raise RevertFailed(f"{path} did not finish within {REVERT_TIMEOUT_SECONDS:g} s") from None
         size = os.fstat(output.fileno()).st_size
-        return code, os.pread(output.fileno(), _MAX_OUTPUT_BYTES, max(size - _MAX_OUTPUT_BYTES, 0)).decode(
-            errors="replace"
-        )
+        output_tail = os.pread(output.fileno(), _MAX_OUTPUT_BYTES, max(size - _MAX_OUTPUT_BYTES, 0))
+        return code, output_tail.decode(errors="replace")

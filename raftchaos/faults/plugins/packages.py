@@ -1,8 +1,9 @@
 """Loads the faults of installed Python packages from the entry point group `raftchaos.faults`.
 
-An entry point names a module that defines `FAULT` (a `FaultType`) and `make(host)` (which returns a `Fault`). Unless
-the fault is one-shot, the module also defines `undo(step)`, which executes the undo steps whose `do` is
-`plugin:<type>`. The reaper imports that module to call `undo`, so it should have few dependencies.
+An entry point names a module that defines `FAULT` (a `FaultType`) and `make(host)` (which returns a `Fault`). If the
+fault can be reverted, the module also defines `undo(step)`. That function executes an *undo step*, a dictionary whose
+key `do` has the value `plugin:<type>`. The reaper, a small watchdog process, imports the plug-in's module to call
+`undo`, so the module should have few dependencies.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ def load() -> dict[str, str]:
         else:
             FAULTS[fault_type.type] = fault_type
             PLUGIN_MODULES[fault_type.type] = entry_point.value
-    FAULTS.data = dict(sorted(FAULTS.data.items()))  # `FAULTS.items()` would build the models of all faults.
+    # `FAULTS` loads its values lazily. Sorting through `FAULTS.items()` would load all of them.
+    FAULTS.data = dict(sorted(FAULTS.data.items()))
     return errors
 
 
@@ -68,8 +70,8 @@ def _load_fault_type(entry_point: EntryPoint) -> FaultType:
         raise ValueError(
             f"unknown requirements in `needs`: {', '.join(unknown_needs)}; available: {', '.join(REQUIREMENTS)}"
         )
-    expected = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
-    missing = [name for name in expected if not hasattr(module, name)]
+    required_functions = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
+    missing = [name for name in required_functions if not hasattr(module, name)]
     if missing:
         raise TypeError(f"the plug-in's module does not define {' and '.join(missing)}")
     return fault_type

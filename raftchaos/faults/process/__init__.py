@@ -9,5 +9,5 @@ together with its start time, and signals are sent through a pidfd.
 - `containers`, `pods` and `systemd` find the processes of a container, a Kubernetes pod and a systemd unit.
 - `replacement` detects whether killed processes have been replaced by new ones.
 - `scan_cache` lets concurrent threads share one scan of /proc.
-- `undo` contains the undo step that resumes a paused process.
+- `undo` contains the function that reverts `process_pause`.
 """

@@ -1,7 +1,7 @@
 """Find the processes and volumes of a Kubernetes pod using only /proc.
 
-The kubelet names a pod's cgroup after the pod's UID, and mounts a directory into each container whose path contains the
-container's name. Neither the Kubernetes API nor the container runtime is therefore needed.
+The kubelet names a pod's cgroup after the pod's UID, and gives each container a mount whose source path contains the
+container's name. This module therefore needs neither the Kubernetes API nor the container runtime.
 """
 
 from __future__ import annotations
@@ -79,11 +79,12 @@ def volume_host_path(pod: Pod, path: str) -> str:
 
 
 def pods_owning_path(path: str) -> frozenset[str]:
-    """Return the UIDs of the pods whose volumes or container file systems contain a directory of the node.
+    """Return the UIDs of the pods whose volumes or container file systems contain `path`, a path on the node.
 
     Mounts are compared by device, because a pod's disk is also mounted under other paths.
     """
     host_mounts = _mount_table(os.getpid())
+    # The path is on the mount with the longest matching mount point.
     _, device, path_on_device = max(
         (len(mount_point), device, os.path.normpath(os.path.join(root, os.path.relpath(path, mount_point))))
         for _, _, device, root, mount_point, *_ in host_mounts
@@ -95,7 +96,8 @@ def pods_owning_path(path: str) -> frozenset[str]:
             uids.update(_POD_DIRECTORY_PATTERN.findall(f"{mount_point}/"))
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
         mounts = _mount_table(pid)
-        if (uid := _pod_of_process(pid)) and any(fields[2] == device and fields[4] == "/" for fields in mounts):
+        root_devices = (mount_device for _, _, mount_device, _, mount_point, *_ in mounts if mount_point == "/")
+        if (uid := _pod_of_process(pid)) and device in root_devices:
             uids.add(uid)
     return frozenset(uids)
 

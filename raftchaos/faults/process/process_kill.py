@@ -1,6 +1,9 @@
 """The `process_kill` fault, which sends a signal to processes.
 
-Its parameters are defined in `raftchaos.model.faults.host.process_kill`.
+An *injection* is one use of the fault on one target, identified by a key. A *selection* matches processes, for example
+by name or port. The counter `touched` says how many processes were affected.
+
+The fault's parameters are defined in `raftchaos.model.faults.host.process_kill`.
 """
 
 from __future__ import annotations
@@ -39,6 +42,14 @@ class _ResolvedTarget(NamedTuple):
     snapshot: ProcessSnapshot
 
 
+class _SignaledProcesses(NamedTuple):
+    """The processes that received the signal, and how they were selected."""
+
+    parameters: ProcessKillParameters
+    resolved: _ResolvedTarget
+    pids: set[int]
+
+
 class ProcessKill(CatalogueFault[ProcessKillParameters]):
     """A one-shot fault that signals processes. There is nothing to revert."""
 
@@ -48,8 +59,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._repetitions: dict[str, int] = {}
         self._signal_counts: dict[tuple[str, str], tuple[int, int]] = {}
         self._resolved: TargetCache[_ResolvedTarget] = TargetCache()
-        self._affected: dict[str, tuple[ProcessKillParameters, _ResolvedTarget, set[int]]] = {}
-        """The parameters, the resolved target and the PIDs that received the signal, by injection key."""
+        self._signaled_by_key: dict[str, _SignaledProcesses] = {}
 
     def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
         """Return one target per process, or a single target if the selection is evaluated anew each time."""
@@ -93,16 +103,18 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         deliveries = await asyncio.gather(*(_signal_process(proc, signal_number) for proc in victims))
         self._signal_counts[key, target] = (deliveries.count(True), deliveries.count(False))
         if True in deliveries:
-            affected_pids = self._affected.setdefault(key, (parameters, self._resolved[target], set()))[2]
-            affected_pids.update(
+            signaled = self._signaled_by_key.setdefault(
+                key, _SignaledProcesses(parameters, self._resolved[target], set())
+            )
+            signaled.pids.update(
                 proc.pid for proc, was_delivered in zip(victims, deliveries, strict=True) if was_delivered
             )
 
     async def has_targets_down(self, key: str) -> bool:
         """Return whether a signaled process has exited or is exiting, and has not been replaced yet."""
-        if key not in self._affected:
+        if key not in self._signaled_by_key:
             return False
-        parameters, (pods, snapshot), affected_pids = self._affected[key]
+        parameters, (pods, snapshot), affected_pids = self._signaled_by_key[key]
         reselect = partial(selector.select, parameters, self._host.own_pids(), pods)
         return await asyncio.to_thread(
             snapshot.is_awaiting_replacement,
@@ -130,8 +142,11 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Return how many processes received the signal and how many did not. Nothing is reverted."""
-        count, ignored = self._signal_counts.get((key, target), (0, 0))
-        return {"signalled": count, "touched": count, **({"ignored": ignored} if ignored else {})}
+        count, ignored_count = self._signal_counts.get((key, target), (0, 0))
+        effect = {"signalled": count, "touched": count}
+        if ignored_count:
+            effect["ignored"] = ignored_count
+        return effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the same counts as `revert`."""
@@ -142,10 +157,11 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._start_ticks.pop((key, target), None)
         self._signal_counts.pop((key, target), None)
         self._repetitions.pop(key, None)
-        self._affected.pop(key, None)
+        self._signaled_by_key.pop(key, None)
 
 
 async def _signal_process(victim: ProcessStatus, signal_number: int) -> bool | None:
+    """Return True if the signal was delivered, False if it was ignored, and None if the process is gone."""
     with ProcessHandle(victim.pid, victim.start_ticks) as handle:
         try:
             return await signals.send_and_confirm(handle, signal_number)

@@ -1,6 +1,9 @@
 """The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
 
-Its parameters are defined in `raftchaos.model.faults.host.process_pause`.
+An *injection* is one use of the fault on one process, identified by a key and a target. Its *effect* is a set of
+counters, of which `touched` is 1 if the process was paused and 0 otherwise.
+
+The fault's parameters are defined in `raftchaos.model.faults.host.process_pause`.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
             proc for proc in selected if proc.is_stopped and (proc.pid, proc.start_ticks) not in paused_by_us
         ]
         if already_stopped:
-            raise Refused(f"process {already_stopped[0]} is paused already", hint="resume it first with `kill -CONT`")
+            raise Refused(f"process {already_stopped[0]} is already paused", hint="resume it first with `kill -CONT`")
         return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def dry_run(self, parameters: ProcessPauseParameters, target: str) -> str:

@@ -1,7 +1,9 @@
 """The `process_restart` fault, which restarts a service through systemd or a plug-in command.
 
-The command's success is not taken as proof: only processes that have exited count as restarted. The parameters are
-defined in `raftchaos.model.faults.host.process_restart`.
+The command's success is not taken as proof: only processes that have exited count as restarted. The counter `touched`
+reports their number. An *injection* is one use of the fault, identified by a key and a target.
+
+The fault's parameters are defined in `raftchaos.model.faults.host.process_restart`.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from raftchaos.subprocesses.plugin_files import plugin_executable
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 
 _RESTART_WAIT_SECONDS: Final = 1.2
-"""How long to wait for a restart to become visible. A slower restart counts only if it has begun by then."""
+"""How long to wait for a restart to become visible. Only processes that have exited by then count as restarted."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 
 
@@ -61,7 +63,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         return f"{systemd_problem}, and the peer has no plug-in folder for restart commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the unit or command as the target. It must exist and must not contain the peer itself."""
+        """Return the unit or command as the target. It must exist, and must not restart raftchaos itself."""
         running = self._select(parameters)
         if parameters.unit is not None:
             if not running:  # systemd would start the unit, even one that powers off the machine.

@@ -26,6 +26,14 @@ _PF_KTHREAD: Final = 0x0020_0000
 _MAX_COMMAND_LINE_BYTES: Final = 16 * 1024
 """Longer command lines are truncated."""
 
+# Columns of /proc/net/tcp and /proc/net/udp.
+_LOCAL_ADDRESS_COLUMN: Final = 1
+_STATE_COLUMN: Final = 3
+_INODE_COLUMN: Final = 9
+# Columns of /proc/net/unix.
+_UNIX_FLAGS_COLUMN: Final = 3
+_UNIX_INODE_COLUMN: Final = 6
+
 _TCP_LISTEN: Final = "0A"
 """The state of a listening socket in /proc/net/tcp (see include/net/tcp_states.h)."""
 _TCP_CLOSE: Final = "07"
@@ -125,12 +133,14 @@ _shared_process_tree = SharedScan(_scan_process_tree)
 
 
 def find_descendants(pid: int, start: int, session: int) -> list[ProcessStatus]:
-    """Return the descendants of a process, even if it has exited.
+    """Return the descendants of a process, even if it has exited. `start` is its start time in clock ticks.
 
-    Orphans are found by including every process of the same session that did not start before it.
+    Orphans are found by including every process of the same session that started at `start` or later.
     """
     by_pid, children = _shared_process_tree()
-    roots = [proc.pid for proc in by_pid.values() if proc.session == session > 0 and proc.start_ticks >= start]
+    roots = [
+        proc.pid for proc in by_pid.values() if session > 0 and proc.session == session and proc.start_ticks >= start
+    ]
     if pid in by_pid and by_pid[pid].start_ticks == start:
         roots.append(pid)
     return [by_pid[member_pid] for member_pid in sorted(_collect_subtrees(roots, children) - {pid})]
@@ -138,7 +148,8 @@ def find_descendants(pid: int, start: int, session: int) -> list[ProcessStatus]:
 
 def with_descendants(pids: Iterable[int]) -> set[int]:
     """Return the given PIDs together with those of all their descendants."""
-    return _collect_subtrees(pids, _shared_process_tree()[1])
+    _, children = _shared_process_tree()
+    return _collect_subtrees(pids, children)
 
 
 def _collect_subtrees(pids: Iterable[int], children: Mapping[int, list[int]]) -> set[int]:
@@ -277,16 +288,23 @@ def _listening_sockets(pid: int) -> dict[str, str]:
     descriptions = {}
     for table, state in (("tcp", _TCP_LISTEN), ("tcp6", _TCP_LISTEN), ("udp", _TCP_CLOSE), ("udp6", _TCP_CLOSE)):
         for fields in _read_socket_table(pid, table):
-            if fields[3] == state:
-                port = int(fields[1].rpartition(":")[2], 16)
-                protocol = table[:3]
+            if fields[_STATE_COLUMN] == state:
+                port = _local_port(fields)
+                protocol = table.removesuffix("6")
                 is_ephemeral = lowest <= port <= highest
-                if not is_ephemeral or protocol == "tcp":  # UDP clients have ephemeral ports too.
-                    descriptions[f"socket:[{fields[9]}]"] = protocol if is_ephemeral else f"{protocol} {port}"
+                # A UDP socket on an ephemeral port is skipped, because it may belong to a client.
+                if not is_ephemeral or protocol == "tcp":
+                    inode = fields[_INODE_COLUMN]
+                    descriptions[f"socket:[{inode}]"] = protocol if is_ephemeral else f"{protocol} {port}"
     for fields in _read_socket_table(pid, "unix"):
-        if int(fields[3], 16) & _SO_ACCEPTCON and _JAVA_ATTACH_SOCKET not in fields[-1]:
-            descriptions[f"socket:[{fields[6]}]"] = "unix"
+        is_listening = int(fields[_UNIX_FLAGS_COLUMN], 16) & _SO_ACCEPTCON
+        if is_listening and _JAVA_ATTACH_SOCKET not in fields[-1]:
+            descriptions[f"socket:[{fields[_UNIX_INODE_COLUMN]}]"] = "unix"
     return descriptions
+
+
+def _local_port(fields: Sequence[str]) -> int:
+    return int(fields[_LOCAL_ADDRESS_COLUMN].rpartition(":")[2], 16)
 
 
 def _read_socket_table(pid: int, table: str) -> Iterator[list[str]]:
@@ -304,12 +322,9 @@ def listening_inodes(table: str, port: int, last: int = 0) -> set[str]:
     inodes = set()
     for line in table.splitlines()[1:]:
         fields = line.split()
-        if (
-            len(fields) > 9
-            and fields[3] == _TCP_LISTEN
-            and port <= int(fields[1].rpartition(":")[2], 16) <= (last or port)
-        ):
-            inodes.add(fields[9])
+        is_listening = len(fields) > _INODE_COLUMN and fields[_STATE_COLUMN] == _TCP_LISTEN
+        if is_listening and port <= _local_port(fields) <= (last or port):
+            inodes.add(fields[_INODE_COLUMN])
     return inodes
 
 

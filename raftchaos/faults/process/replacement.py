@@ -33,21 +33,21 @@ class ProcessSnapshot:
         *,
         terminating: bool = False,
     ) -> bool:
-        """Return whether an affected process has stopped serving and has not been replaced yet. Blocks.
+        """Return whether an affected process has stopped serving and has not been replaced yet. This call blocks.
 
         Args:
             affected_pids: The processes that the fault hit.
             reselect: Returns the processes that match the selection now.
-            terminating: Whether the processes were asked to exit. If so, one that still serves is awaiting replacement
-                too.
+            terminating: Whether the processes were asked to exit. If so, a process that is still running also counts as
+                awaiting replacement.
         """
         affected = [proc for proc in self.processes if proc.pid in affected_pids]
         alive = [proc for proc in affected if proc.is_still_running()]
         current_listeners = listeners_by_pid(alive)
-        if (terminating and alive) or any(
-            not self.listeners[proc.pid] <= current_listeners[proc.pid] for proc in alive
-        ):
-            return True  # A process is shutting down.
+        if terminating and alive:
+            return True
+        if any(not self.listeners[proc.pid] <= current_listeners[proc.pid] for proc in alive):
+            return True  # A process has closed a listening socket, so it is shutting down.
         ended = [proc for proc in affected if proc not in alive]
         if not ended:
             return False
@@ -60,9 +60,10 @@ class ProcessSnapshot:
         if _count_roots(replacements) < _count_roots(ended):
             return True
         needed_listeners = frozenset[str]().union(*(self.listeners[proc.pid] for proc in ended))
-        return bool(needed_listeners) and not needed_listeners <= frozenset[str]().union(
-            *listeners_by_pid(replacements).values()
-        )
+        if not needed_listeners:
+            return False
+        replacement_listeners = frozenset[str]().union(*listeners_by_pid(replacements).values())
+        return not needed_listeners <= replacement_listeners
 
 
 def _count_roots(group: Sequence[ProcessStatus]) -> int:

@@ -1,7 +1,7 @@
 """Share one expensive scan, such as a scan of /proc, among concurrent threads.
 
-Reverting a hundred faults at once then takes about as many scans as reverting one. The reaper imports this module, so
-it may use only the standard library.
+Reverting a hundred faults at once then takes about as many scans as reverting one. The reaper, a small watchdog
+process, imports this module, so the module may use only the standard library.
 """
 
 from __future__ import annotations
@@ -9,9 +9,14 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 T = TypeVar("T")
+
+
+class _ScanResult(NamedTuple, Generic[T]):
+    started_at_ns: int
+    value: T
 
 
 class SharedScan(Generic[T]):
@@ -23,13 +28,12 @@ class SharedScan(Generic[T]):
     def __init__(self, scan: Callable[[], T]) -> None:
         self._scan = scan
         self._lock = threading.Lock()
-        self._latest: tuple[int, T] | None = None
-        """The start time of the latest scan, and its result."""
+        self._latest: _ScanResult[T] | None = None
 
     def __call__(self) -> T:
         """Return the result of a fresh scan. It is shared with other callers and must not be modified."""
         called_at = time.monotonic_ns()
         with self._lock:
-            if self._latest is None or self._latest[0] <= called_at:
-                self._latest = time.monotonic_ns(), self._scan()
-            return self._latest[1]
+            if self._latest is None or self._latest.started_at_ns <= called_at:
+                self._latest = _ScanResult(time.monotonic_ns(), self._scan())
+            return self._latest.value

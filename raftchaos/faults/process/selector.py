@@ -1,7 +1,7 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
 A *selection* matches processes by name, command line, PID file, port or container. It is refused entirely if it matches
-the peer itself, init, or a stressor (a process that consumes a resource for a fault).
+the peer (the raftchaos daemon) itself, init, or a stressor (a process that consumes a resource for a fault).
 """
 
 from __future__ import annotations
@@ -83,9 +83,10 @@ def filter_by_patterns(
 
 
 def _matches_command_line(pattern: str, line: str) -> bool:
-    """Return whether a command line matches the pattern, rather than passing it as a `commandLine` parameter.
+    """Return whether a command line matches the pattern, unless it is the command that injects the fault.
 
-    A command line that merely contains the pattern still matches. For example, that of Redis contains `*:6379`.
+    That command contains both the literal pattern and the word `commandLine`. Containing the pattern alone is not
+    enough to be excluded: the command line of Redis, for example, contains `*:6379`.
     """
     return matches_shell_pattern(pattern, line) and not (pattern in line and "commandLine" in line)
 
@@ -172,7 +173,8 @@ def _user_of(pid: int) -> int:
 def _possible_writers(path: str) -> set[int]:
     """Return the UIDs that may have written a file that is not protected from non-root users.
 
-    A symbolic link counts as written by its owner.
+    These are the file's owner and the folder's owner, if the latter is not root. If the file is a symbolic link, the
+    owner of the link counts.
     """
     file_owner = os.lstat(path).st_uid
     folder_owner = os.stat(os.path.dirname(path)).st_uid

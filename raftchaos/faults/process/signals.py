@@ -24,7 +24,7 @@ _IGNORED_BY_DEFAULT: Final = (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, sig
 def is_signal_ignored(status: str, signal_number: int) -> bool:
     """Return whether the kernel discards a signal, given the contents of /proc/PID/status.
 
-    It does so if the process ignores the signal, or has no handler for a signal without a default action. For a
+    A signal is discarded if the process ignores it, or if the signal has neither a handler nor a default action. For a
     container's init process, only SIGKILL has a default action. Blocked signals stay pending and are not discarded.
     """
     fields = dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
@@ -60,7 +60,7 @@ async def send_and_confirm(handle: ProcessHandle, signal_number: int) -> bool | 
 def _is_signal_pending(status: str | None, signal_number: int) -> bool:
     if status is None:
         return False
-    # The process is exiting, and the signal may stay pending until its memory is released.
+    # Without VmSize the process is exiting. The signal has then taken effect, even if it still shows as pending.
     if "VmSize:" not in status:
         return False
     pending = [line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd:", "ShdPnd:"))]

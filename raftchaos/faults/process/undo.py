@@ -1,6 +1,6 @@
-"""The undo step of `process_pause`.
+"""Reverts the fault `process_pause`, given the *undo step* (a dictionary) that the fault recorded beforehand.
 
-The reaper imports this module, so it may use only the standard library.
+The reaper, a small watchdog process, imports this module, so the module may use only the standard library.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from raftchaos.faults.process.procfs import ProcessHandle
 def resume(step: dict[str, Any]) -> dict[str, int]:
     """Resume the process with the step's `pid` and `start` time. A missing or running process is not an error.
 
-    SIGCONT is sent even to a running process, because one that waits for a disk may not have received its SIGSTOP yet.
+    SIGCONT is sent even if the process is not stopped, because SIGSTOP may still be pending while it waits for a disk.
+    The result holds the fault's counters, in which `touched` is the number of processes affected.
     """
     with ProcessHandle(int(step["pid"]), int(step["start"])) as handle:
         proc = handle.read_info()

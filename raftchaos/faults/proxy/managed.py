@@ -3,6 +3,9 @@
 The *data plane* is the process that runs all proxies of a node. This module resolves the target proxies and forwards
 requests to the data plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections
 there.
+
+An *injection* is one fault on one proxy, identified by a key and a target. The *lease* is the time until which the node
+may keep faults active.
 """
 
 from __future__ import annotations
@@ -38,13 +41,15 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         super().__init__(catalogue, catalogue.parameters, host)
         self._proxy = host.proxy
         self._mitm_proxies = host.mitm_proxies
-        self._clusters = host.upstream_cluster_proxies
+        self._upstream_cluster_proxies = host.upstream_cluster_proxies
         self._active: set[tuple[str, str]] = set()
         self._pod_redirector = PodRedirector(host, catalogue.type)
-        self._with_pod_proxy: set[tuple[str, str]] = set()
+        self._injections_with_pod_proxy: set[tuple[str, str]] = set()
 
     def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the named proxies (default: all), plus those in front of the servers of their upstream clusters.
+        """Return the targets: the proxies that the parameters name, or all proxies by default.
+
+        If a proxy's upstream is a cluster of servers, the proxies of the individual servers are included.
 
         If the fault targets pods, the result is instead the pods' ports or their calls to a remote host.
         """
@@ -80,7 +85,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
                 hint="make the proxy terminate TLS (`raftchaos proxy add --certificate`, or `https://…` as its "
                 "upstream), or use a TCP-level fault",
             )
-        cluster_proxies = (member for name in selected for member in self._clusters().get(name, ()))
+        cluster_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
         return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *cluster_proxies}))
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
@@ -93,7 +98,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         return self._pod_redirector.dry_run(target)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return a request to the data plane. For a pod, the redirect is removed before that request is sent."""
+        """Return the steps that revert the fault. They run in reverse, so a pod's redirect is removed first."""
         redirect_steps = (
             self._pod_redirector.undo_steps(key, target) if self._pod_redirector.is_pod_target(target) else []
         )
@@ -105,30 +110,30 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
     async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
         """Start the fault in the data plane, which enforces the end of the lease by itself."""
         name = target.removeprefix(PROXY_TARGET_PREFIX)
-        in_pod = self._pod_redirector.is_pod_target(target)
-        if in_pod:
+        is_in_pod = self._pod_redirector.is_pod_target(target)
+        if is_in_pod:
             await self._pod_redirector.acquire_proxy(target)
-            self._with_pod_proxy.add((key, target))
+            self._injections_with_pod_proxy.add((key, target))
         encoded = encode_for_proxy(parameters)
         exempt_probes = self._pod_redirector.exempt_probes(target)
         spec = FaultSpec(
             data_plane_key(key, target), self.type, name, encoded, seed, lease_end, exempt_probes=exempt_probes
         )
         await self._proxy.inject(spec)
-        if in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
+        if is_in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
             await self._pod_redirector.start_redirect(key, target, lease_end)
         self._active.add((key, target))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """End the fault in the data plane, and return its counters."""
         self._active.discard((key, target))
-        has_pod_proxy = (key, target) in self._with_pod_proxy
+        has_pod_proxy = (key, target) in self._injections_with_pod_proxy
         if has_pod_proxy:
             await self._pod_redirector.stop_redirect(key, target)
         effect = await self._proxy.revert(data_plane_key(key, target))
         if has_pod_proxy:
             effect = {**effect, **await self._pod_redirector.finish_redirect(key, target)}
-            self._with_pod_proxy.discard((key, target))
+            self._injections_with_pod_proxy.discard((key, target))
             await self._pod_redirector.release_proxy(target)
         return effect
 

@@ -1,12 +1,16 @@
 """Unmanaged faults, which a caller sets directly on the node's proxies through the toxiproxy API.
 
-They belong to no task, and no leader grants them. Like all faults, they end when the node's lease expires. Unlike
-others, they may be set while there is no lease, because a machine that has lost its cluster may be under test.
+These faults belong to no experiment, and the cluster's leader does not schedule them. Like all faults, they end when
+the node's *lease* (its time-limited permission to keep faults active) expires. Unlike other faults, they may be set
+while there is no lease, because the user may be testing a machine that has lost its cluster.
 
-Their undo records therefore name the main process as the *holder*, on whose life they depend. The reaper (the watchdog
-process) reverts them when that process dies, and leaves the expiry of the node's lease to this module. In the data
-plane they depend on a separate lease, `MAIN_LEASE`, which this module renews, so they also end if the main process
-hangs for too long.
+Their records in the undo journal therefore name the main process as the *holder*. The reaper (the watchdog process)
+reverts such records only when the holder dies. This module itself reverts them when the node's lease expires.
+
+The *data plane*, the process that runs the proxies, keeps the faults active under a separate lease, `MAIN_LEASE`. This
+module renews that lease, so the faults also end if the main process hangs for too long.
+
+A *key* identifies a group of faults that were set together, and an *injection* is one of those faults on one proxy.
 """
 
 from __future__ import annotations
@@ -65,7 +69,12 @@ class UnmanagedFaults:
         incarnation: int,
         check: Callable[[], None],
     ) -> None:
-        """Start without faults. `check` must raise `Refused` with the reason whenever no fault may be active."""
+        """Start without faults.
+
+        Args:
+            incarnation: A number that differs for each start of the main process, which keeps keys unique.
+            check: Raises `Refused` with the reason whenever no fault may be active.
+        """
         self._executor = executor
         self._proxy = proxy
         self._clock = clock
@@ -150,7 +159,7 @@ class UnmanagedFaults:
             injection.seed = replacement.seed
 
     async def reinject(self, proxy: str) -> None:
-        """Inject a proxy's faults again after it was replaced by a new proxy of the same name.
+        """Inject the faults of a proxy again, after that proxy was replaced by a new one of the same name.
 
         The first fault that fails and all later ones are reverted, so that no inactive fault is reported as active.
         """
@@ -202,7 +211,7 @@ class UnmanagedFaults:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Renew the lease and revert faults that must end, until canceled.
+        """Renew `MAIN_LEASE` and revert faults that must end, until canceled.
 
         Each revert has its own task, so a slow one delays neither the renewal nor other reverts.
         """
@@ -236,7 +245,7 @@ class UnmanagedFaults:
         unfinished = self._executor.unfinished_runs()
         reverted_externally = [key for key in self._active if key not in unfinished]
         if reverted_externally:
-            log.warning("reverted by hand: %s", ", ".join(reverted_externally))
+            log.warning("these faults were reverted manually: %s", ", ".join(reverted_externally))
             self._schedule_revert(reverted_externally)
 
     # ---- helpers
@@ -262,19 +271,20 @@ class UnmanagedFaults:
             raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
 
     def _renew(self) -> None:
-        """Extend the lease, unless that happened very recently, since each change calls this several times.
+        """Extend `MAIN_LEASE`. Calls in quick succession are skipped, since each change makes several.
 
         An expired lease is not extended. Its faults have ended, which `run` reports.
         """
         now = self._clock.boot()
         end = now + limits.TOXIPROXY_LEASE
-        if end - self._lease_end >= _RENEWAL_INTERVAL_SECONDS / 2 and (now < self._lease_end or not self._active):
+        is_due = end - self._lease_end >= _RENEWAL_INTERVAL_SECONDS / 2
+        if is_due and (now < self._lease_end or not self._active):
             self._lease_end = end
             self._proxy.set_lease(self._lease_end, MAIN_LEASE)
 
     def _create_injection(self, key: str, index: int, requested: RequestedFault, target: str) -> Injection:
         fault = self._executor.fault(requested.type)
-        try:  # `Fault.decode` would reject the internal parameters that toxics need.
+        try:  # `Fault.decode` would reject the internal parameters that the toxiproxy API needs.
             parameters = convert(requested.parameters, proxy_fault_type(requested.type).parameters)
         except ValidationError as error:
             raise FaultRefused(f"{requested.type}: {error}") from None

@@ -6,9 +6,9 @@ A lock in the data directory allows only one reaper at a time, and a second reap
 reaper exits when the main process is dead and everything is reverted, or when the main process asks it to during
 shutdown. It has few dependencies and no other duties, so that it keeps working when everything else fails.
 
-The *lease* is the time until which the node may keep faults active. The *undo journal* has an open record for each run
-that may still be active, and a *done mark* for each that was reverted. `ReaperJournal` does all file I/O in one thread
-and caches the open records, so a hung disk blocks no revert.
+The *lease* is the time until which the node may keep faults active. The *undo journal* has an open record for each
+*run* (one step of a task on this node) that may still be active, and a *done mark* for each run that was reverted.
+`ReaperJournal` does all file I/O in one thread and caches the open records, so a hung disk blocks no revert.
 """
 
 from __future__ import annotations
@@ -51,9 +51,11 @@ _TICK_SECONDS: Final = 0.2
 RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
 """The first and the longest delay before a failed revert is retried."""
 _MARK_RETRY_SECONDS: Final = 30.0
-"""How long after the main process's death the reaper retries done marks that the disk rejects."""
+"""How long the reaper keeps trying to write done marks after the main process has died."""
+_ALL_RUNS: Final = ""
+"""Takes the place of a run's ID for a problem that concerns all runs."""
 _MAX_SLOW_REVERTS: Final = 32
-"""The number of undo plans with steps that may hang that can run concurrently."""
+"""The number of threads for reverts that may hang."""
 
 
 class ReaperJournal:
@@ -108,9 +110,9 @@ class ReaperJournal:
         try:
             self._writing.result(timeout)
         except TimeoutError:
-            return "it is reverted, but this could not be recorded: the disk is not responding"
+            return "the run was reverted, but this could not be recorded: the disk is not responding"
         except RaftchaosError as error:
-            return f"it is reverted, but this could not be recorded: {error}"
+            return f"the run was reverted, but this could not be recorded: {error}"
         return None
 
     def _write(self) -> None:
@@ -236,16 +238,19 @@ class Reaper:
         return min(self._lease_end - now + 0.001, _TICK_SECONDS)
 
     def _runs_to_revert(self, records: Iterable[UndoRecord]) -> set[str]:
-        """Return the runs to revert when the lease expires: all except those held by a live main process."""
+        """Return the runs to revert when the lease expires.
+
+        A record whose `holder` is the main process is exempt from the lease for as long as that process lives.
+        """
         holder = f"{self._main.pid} {self._main.start}" if self._main.alive() else None
         return {record.run for record in records if record.holder != holder}
 
     # ---- reverting
 
     def _reap(self, *, everything: bool) -> None:
-        """Revert all runs that are due, or only the overdue ones, and then mark them done."""
+        """Revert runs and mark them done. Unless `everything` is set, only retry the runs in `_overdue`."""
         if not self._take_lock():
-            self._schedule_retry({"": "the undo journal's lock is held"})
+            self._schedule_retry({_ALL_RUNS: "the undo journal's lock is held"})
             return
         has_lock = self._journal.is_locked
         records = self._journal_io.open_records()
@@ -365,10 +370,10 @@ def read_pid_file(path: Path) -> tuple[int, int]:
 
 
 def _write_pid_files(directory: Path, lock_fd: int, pid: int, start: int) -> None:
-    """Record the reaper's identity for the main process, and the main process's for a later reaper.
+    """Write two PID files: the reaper's, which the main process reads, and the main process's, for a later reaper.
 
-    The data plane may start that later reaper. If the disk is full, the file still names an earlier, dead main process,
-    so the later reaper reverts all open records.
+    The proxy process may start that later reaper. If the disk is full, the second file still names an earlier, dead
+    main process, so the later reaper reverts all open records.
     """
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fd, 0)

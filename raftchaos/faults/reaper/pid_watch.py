@@ -9,6 +9,17 @@ import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
+
+# Positions among the fields of /proc/PID/stat that follow the process's name.
+_FLAGS_INDEX: Final = 6
+_CPU_TIME_INDEXES: Final = slice(11, 15)
+_START_TIME_INDEX: Final = 19
+_PENDING_SIGNALS_INDEX: Final = 28
+
+_SIGKILL_BIT: Final = 1 << (signal.SIGKILL - 1)
+_EXITED_STATES: Final = "ZX"
+"""The state letters of a zombie and a dead process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,28 +51,31 @@ def read_stat(pid: int) -> ProcessStat | None:
         return None
     head, _, tail = text.rpartition(")")
     fields = tail.split()
+    flags = int(fields[_FLAGS_INDEX])
+    state, parent, group, session = fields[:4]
+    pending_signals = int(fields[_PENDING_SIGNALS_INDEX])
     return ProcessStat(
         pid,
-        state=fields[0],
-        parent=int(fields[1]),
-        group=int(fields[2]),
-        session=int(fields[3]),
-        start_ticks=int(fields[19]),
+        state=state,
+        parent=int(parent),
+        group=int(group),
+        session=int(session),
+        start_ticks=int(fields[_START_TIME_INDEX]),
         name=head.partition("(")[2],
-        flags=int(fields[6]),
-        cpu_ticks=sum(map(int, fields[11:15])),
-        has_pending_sigkill=bool(int(fields[28]) >> signal.SIGKILL - 1 & 1),
+        flags=flags,
+        cpu_ticks=sum(map(int, fields[_CPU_TIME_INDEXES])),
+        has_pending_sigkill=bool(pending_signals & _SIGKILL_BIT),
     )
 
 
 def process_start_time(pid: int) -> int:
     """Return the start time of a process in clock ticks, or 0 if it has exited or is a zombie."""
     stat = read_stat(pid)
-    return 0 if stat is None or stat.state in "ZX" else stat.start_ticks
+    return 0 if stat is None or stat.state in _EXITED_STATES else stat.start_ticks
 
 
 class WatchedProcess:
-    """A handle on a process that stays valid if its PID is reused."""
+    """A handle on a process that is safe against PID reuse. `start` is the start time in clock ticks."""
 
     def __init__(self, pid: int, start: int) -> None:
         self.pid = pid
@@ -93,8 +107,9 @@ class WatchedProcess:
         stat = read_stat(self.pid)
         return (
             stat is not None
-            and stat.start_ticks == self.start != 0
-            and stat.state not in "ZX"
+            and self.start != 0
+            and stat.start_ticks == self.start
+            and stat.state not in _EXITED_STATES
             and not stat.has_pending_sigkill
         )
 
@@ -146,5 +161,5 @@ def _live_processes() -> Iterator[ProcessStat]:
         if name.isdigit():
             with contextlib.suppress(OSError, ValueError, IndexError):
                 stat = read_stat(int(name))
-                if stat is not None and stat.state not in "ZX":
+                if stat is not None and stat.state not in _EXITED_STATES:
                     yield stat

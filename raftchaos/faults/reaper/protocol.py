@@ -1,10 +1,13 @@
 """The reaper's control protocol, and the synchronous server for it.
 
+The *reaper* is the watchdog process that reverts all faults when the main process dies or its *lease* (the time until
+which faults may stay active) expires. The main process is the client.
+
 Messages are framed by `raftchaos.records.wire`. The requests and the fields of their responses are:
 
 - `hello` returns `pid`, `main_pid`, `main_start` and `lease_end`.
 - `lease` takes `end` and returns `lease_end`. If the old lease has expired, its faults are reverted first.
-- `stop` announces that the main process is shutting down. It is refused while a fault is not reverted.
+- `stop` announces that the main process is shutting down. It is refused until all faults are reverted.
 - `retire` announces that a new main process is taking over. It is refused while the old one is alive.
 """
 

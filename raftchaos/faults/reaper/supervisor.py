@@ -1,7 +1,7 @@
 """Supervises the reaper, the watchdog process that reverts all faults if the main process dies or its lease expires.
 
-The supervisor keeps a reaper running and sends it each renewal of the lease. Faults may be injected only until the end
-of the lease that the reaper has confirmed.
+The *lease* is the time until which this node may keep faults active. The supervisor keeps a reaper running and sends it
+each renewal of the lease. A renewal counts only after the reaper has confirmed it.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def start_reaper(data_dir: Path, lease_end: float = 0.0) -> spawn.Process:
 
 
 def restore_journal(data_dir: Path) -> None:
-    """Restore the open records of a data directory that was emptied, so that the next reaper reverts them.
+    """Restore the undo journal after the data directory was emptied, so that the next reaper can revert its faults.
 
     Raises `OSError` or `RaftchaosError` on failure.
     """
@@ -187,7 +187,7 @@ class ReaperSupervisor:
     async def stop(self) -> bool:
         """Ask the reaper to exit because the peer is shutting down, and return whether it agreed.
 
-        The reaper refuses while a fault is not reverted. It then reverts the fault after the main process has exited.
+        The reaper refuses if a fault is still active. It then reverts that fault after the main process has exited.
         """
         self._stopping.set()
         connection = self._connection
@@ -284,7 +284,7 @@ class ReaperSupervisor:
             return await asyncio.open_unix_connection(name)
 
     async def _retire_old_reaper(self, connection: _ReaperConnection, hello: dict[str, Any]) -> None:
-        """Make the reaper of an earlier main process exit. Always raises `_ReaperLostError`, so that ours starts."""
+        """Make the reaper of an earlier main process exit. Always raises `_ReaperLostError` to start a new one."""
         response = await connection.request("retire")
         if not response.get("ok"):
             raise _ReaperLostError(str(response.get("error")))
@@ -297,9 +297,8 @@ class ReaperSupervisor:
 
     async def _kill(self, pid: int) -> None:
         """Kill an unresponsive reaper. This is safe because reverting is idempotent."""
-        if (pid, process_start_time(pid)) == read_pid_file(reaper_lock_path(self._data_dir)) and is_reaper_running(
-            self._data_dir
-        ):
+        is_reaper_pid = (pid, process_start_time(pid)) == read_pid_file(reaper_lock_path(self._data_dir))
+        if is_reaper_pid and is_reaper_running(self._data_dir):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         if self._child is not None and self._child.pid == pid:

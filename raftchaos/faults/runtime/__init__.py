@@ -3,9 +3,10 @@
 A *run* is one step of a task on one node. It consists of *injections*, each of which is one fault on one *target*.
 The *effect* of an injection is a set of counters that record what it did.
 
-- `executor` is the entry point. It injects and reverts runs under the undo journal's lock.
+- `executor` is the entry point. It injects and reverts runs while it holds the lock of the *undo journal*, the file
+  that records how to revert each fault.
 - `injection` holds the state of one injection, and injects or reverts several concurrently.
-- `pulse` generates the *beats* of a fault that is switched on and off, or repeated.
+- `pulse` generates the *beats* (active periods) of a fault that is switched on and off, or repeated.
 - `counters` adds and merges effects.
 
 Before a run:

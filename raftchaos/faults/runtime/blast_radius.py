@@ -1,6 +1,6 @@
 """Determines the blast radius of a target: the pods that a fault affects, and whether it affects the node.
 
-A pod can be reached through its processes, its container, its network, its address or its disk. Permissions are
+A fault can affect a pod through its processes, its container, its network, its address or its disk. Permissions are
 therefore checked against what a target actually affects on the machine, not against the selector that chose it. A
 target of an unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted
 by default.
@@ -53,7 +53,7 @@ def find_blast_radius(target: str, parameters: Parameters, node: NodeContext) ->
     """Return the current blast radius of a target (`<kind>:<name>`). This reads /proc.
 
     Raises:
-        Refused: If the target leads into a pod that cannot be identified.
+        Refused: If the target belongs to a pod that cannot be identified.
     """
     kind, _, name = target.partition(":")
     try:
@@ -118,8 +118,8 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
     """Return the radius of a fault on the traffic of a network namespace.
 
     A fault in a pod's namespace affects all processes in that namespace. The node's namespace also forwards the traffic
-    of pods, so a fault there affects the pods that the parameters identify by address or listening port. An interface
-    that leads into a pod is refused.
+    of pods, so a fault there affects the pods that the parameters identify by address or listening port. A veth
+    interface, which connects the node to a pod, is refused.
     """
     if node.pods:
         return _selected_pods_radius(name, parameters, node)
@@ -141,12 +141,12 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
     listening_pids = procfs.pids_listening_on_ports(port_ranges, iter_processes()) if port_ranges else frozenset()
     listeners_radius = _radius_of_pids(listening_pids)
     return _ENTIRE_NODE._replace(
-        pod_uids=listeners_radius.pod_uids, addresses=tuple(network for network in networks if network.prefixlen)
+        pod_uids=listeners_radius.pod_uids, addresses=tuple(network for network in networks if network.prefixlen > 0)
     )
 
 
 def _interface_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Return the radius of the interface in the target's name. The parameters may name no interface."""
+    """Return the radius of an interface. Its name comes from the target, as it is optional in the parameters."""
     return _traffic_radius(name, parameters, node, name.rpartition(",")[2])
 
 
@@ -169,9 +169,9 @@ _FINDER_BY_TARGET_KIND: Final[Mapping[str, RadiusFinder]] = {
 def _radius_of_pids(pids: Iterable[int]) -> TargetBlastRadius:
     """Return the radius of some processes and their descendants, which may die with them.
 
-    Descendants matter because a pod's containers are children of a container runtime process that is in no pod.
+    Descendants matter because the container runtime is in no pod, but the containers of pods are its children.
     """
-    # A process without cgroups has exited.
+    # A process without cgroups has exited. The UID is None for a process that is in no pod.
     uids = {pods.parse_pod_uid(groups) for pid in with_descendants(pids) if (groups := read_cgroup_file(pid))}
     return TargetBlastRadius(affects_node=None in uids, pod_uids=frozenset(filter(None, uids)))
 
@@ -188,7 +188,7 @@ def _all_pids() -> list[int]:
 def _cgroup_v2_path(pid: int) -> str:
     """Return the path of a process's cgroup in the v2 hierarchy."""
     lines = (read_cgroup_file(pid) or "").splitlines()
-    return next((line[3:] for line in lines if line.startswith("0::")), "/")
+    return next((line.removeprefix("0::") for line in lines if line.startswith("0::")), "/")
 
 
 def _netns_inodes(pids: Iterable[int]) -> set[int]:

@@ -1,8 +1,8 @@
 """The requirements that faults have of a machine, with a check and a remedy for each.
 
-A check returns a description of what is missing, or None. Where that has no side effects, it attempts the real
-operation, because an installed package proves nothing about the kernel or the permissions. Results are cached for the
-life of the process.
+A check returns a description of what is missing, or None. A check attempts the real operation whenever it can do so
+without side effects, because an installed package proves nothing about the kernel or the permissions. Results are
+cached for the life of the process.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ def has_capability(name: str) -> bool:
     """Return whether this process currently has an effective capability. See capabilities(7)."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("CapEff:"):
-            return bool(int(line.split()[1], 16) >> _CAPABILITY_BITS[name] & 1)
+            effective_mask = int(line.split()[1], 16)
+            return bool(effective_mask & (1 << _CAPABILITY_BITS[name]))
     return False
 
 
@@ -69,10 +70,10 @@ def try_command(*command: str) -> str | None:
         return f"{command[0]} is not installed"
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"cannot run {command[0]}: {error}"
-    output_lines = (
-        completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
-    ).splitlines()
-    return None if completed.returncode == 0 else f"{' '.join(command)}: {output_lines[-1]}"
+    if completed.returncode == 0:
+        return None
+    output = completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
+    return f"{' '.join(command)}: {output.splitlines()[-1]}"
 
 
 def _always_met() -> None:
@@ -89,7 +90,7 @@ def _program_check(*names: str) -> Callable[[], str | None]:
 
 
 def _check_nftables() -> str | None:
-    if not has_capability("CAP_NET_ADMIN"):  # The requirement `netAdmin` reports this.
+    if not has_capability("CAP_NET_ADMIN"):  # The requirement `netAdmin` reports the missing capability.
         return _program_check("nft")()
     return try_command("nft", "--check", "add", "table", "inet", "raftchaos")
 
@@ -142,7 +143,7 @@ def _check_kubernetes() -> str | None:
 
 
 def faketime_library(directories: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:
-    """Return the path of libfaketime, or None. Only the usual directories are searched, since the caller blocks."""
+    """Return the path of libfaketime, or None. To keep this fast, only the usual directories are searched."""
     for directory in directories:
         for subdirectory in ("faketime", "*/faketime"):  # Debian inserts the name of the architecture.
             for library in Path(directory).glob(f"{subdirectory}/libfaketime.so.1"):

@@ -1,6 +1,7 @@
 """Arithmetic on effect counters, which record what a fault did to its targets.
 
-Every fault has the counter `touched_count`, which is zero if the fault had no effect.
+An *effect* maps the names of counters to their values. The counter `touched` says how many things (such as packets or
+processes) a fault affected, so it is zero if the fault did nothing.
 """
 
 from __future__ import annotations
@@ -9,14 +10,14 @@ from collections.abc import Mapping, Sequence
 
 
 def touched_count(effect: Mapping[str, int]) -> int:
-    """Return the counter `touched_count`, or else the largest counter that measures neither bytes nor time."""
+    """Return the counter `touched`. If it is missing, use the largest counter that is not a size or a time."""
     if "touched" in effect:
         return effect["touched"]
     return max((count for name, count in effect.items() if not name.endswith(("bytes", "_ms"))), default=0)
 
 
 def add(total: dict[str, int], effect: Mapping[str, int]) -> None:
-    """Add the counters of one target, including `touched_count`, to the fault's `total` in place."""
+    """Add the counters of one target to the fault's `total` in place, always including `touched`."""
     counters = {**effect, "touched": touched_count(effect)}
     for name, count in counters.items():
         total[name] = total.get(name, 0) + int(count)

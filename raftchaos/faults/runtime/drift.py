@@ -1,8 +1,11 @@
 """Drift detection: compares the undo journal with the faults that are really active.
 
-The journal's open records say which faults should be active. The active faults are read back from the kernel, the
-processes and the data plane. Each record then *claims* the observed faults that belong to it. A fault that no record
-claims is left over, and one that is recorded but not observed is missing.
+The *undo journal* has an *open record* for each run (one step of a task on this node) whose faults should be active.
+The faults that really are active are read back from the kernel, the processes and the proxies. Each record then
+*claims* the observed faults that belong to it. An observed fault that no record claims is *left over*. A fault that is
+recorded but not observed is *missing*.
+
+An *injection* is one fault of a run on one target. Its *key*, `<run>#<index>`, identifies the fault within the run.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ async def take_inventory(
     """Return every fault that is active or should be, sorted by run, type and target.
 
     Args:
-        injections_by_run: The injections that this main process has started.
+        injections_by_run: The injections that the current process has started.
         records: The open records of the undo journal.
         effects: Whether to include the effect counters.
         types: The fault types to read back, or None for all.
@@ -51,16 +54,15 @@ async def take_inventory(
     injections_to_count = (
         [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
     )
-    effect_by_id = dict(
-        zip(map(id, injections_to_count), await asyncio.gather(*map(_current_effect, injections_to_count)), strict=True)
-    )
+    current_effects = await asyncio.gather(*map(_current_effect, injections_to_count))
+    effect_by_id = dict(zip(map(id, injections_to_count), current_effects, strict=True))
     inventory: list[ObservedFault] = []
     for record in records:
         injections = injections_by_run.get(record.run, ())
         for injection in injections:
             identity = (injection.fault.type, injection.key, injection.target)
             status = _drift_status(
-                injection, identity in unclaimed, readable=observed.get(injection.fault.type) is not None
+                injection, identity in unclaimed, is_readable=observed.get(injection.fault.type) is not None
             )
             unclaimed.discard(identity)
             inventory.append(
@@ -87,16 +89,17 @@ def run_of_key(key: str) -> str:
 
 
 def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:
-    """Claim the observed faults of a record that this main process did not write, removing them from `unclaimed`."""
-    claimed = sorted(identity for identity in unclaimed if run_of_key(identity[1]) == record.run)
+    """Claim the observed faults of a record that the current process did not write, removing them from `unclaimed`."""
+    claimed = sorted((name, key, target) for name, key, target in unclaimed if run_of_key(key) == record.run)
     unclaimed.difference_update(claimed)
     if not claimed:
         return [ObservedFault(record.run, UNKNOWN_TYPE, "", True, ObservedFault.MISSING)]
     return [ObservedFault(record.run, name, target, True, "") for name, _, target in claimed]
 
 
-def _drift_status(injection: Injection, is_observed: bool, *, readable: bool) -> str:
-    if not readable:
+def _drift_status(injection: Injection, is_observed: bool, *, is_readable: bool) -> str:
+    """Compare the expected state of an injection with the observed one. "" means that it is active as expected."""
+    if not is_readable:
         return ObservedFault.UNREADABLE
     if injection.maybe_active == is_observed:
         return "" if injection.maybe_active else ObservedFault.DORMANT

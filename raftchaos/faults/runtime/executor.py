@@ -1,13 +1,19 @@
 """Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
 
-The order of an injection guarantees that the fault can always be reverted: take the journal's lock, check the lease,
-sync the undo record, inject, unlock. Any process that finds an open record may revert it. A record that is marked done
-is never reverted again.
+A *run* is one step of a task on this node, and an *injection* is one of its faults on one target. The *lease* is the
+time until which the node may keep faults active. The *undo journal* is the file that records how to revert each run.
 
-A *run* is one step of a task on this node, and an *injection* is one of its faults on one target. A *beat* is one
-active period of a fault that is switched on and off. An *incarnation* is the peer's main process from one start to its
-exit. The *reaper* is the watchdog process that reverts faults when the main process cannot. The callback `permit`
-returns the end of the node's lease, or raises `Refused` if the run may not inject now.
+A run starts in an order that guarantees that it can always be reverted: take the journal's lock, check the lease, sync
+the undo record to disk, inject, unlock. Any process that finds an open record may revert it. A record that is marked
+done is never reverted again.
+
+Other terms:
+
+- The *reaper* is the watchdog process that reverts faults when the main process cannot.
+- The *agent* is this module's caller. It starts and ends runs as the cluster decides.
+- A *beat* is one active period of a *pulse*, a fault that is switched on and off.
+- The journal's *epoch* increases whenever another process reverts its records.
+- The callback `permit` returns the end of the lease, or raises `Refused` if the run may not inject now.
 """
 
 from __future__ import annotations
@@ -70,7 +76,7 @@ class ReaperState(Protocol):
 
     @property
     def lease_end(self) -> float:
-        """The end of the lease as the reaper has confirmed it."""
+        """The latest end of the lease that the reaper has confirmed."""
         ...
 
 
@@ -108,14 +114,14 @@ class FaultExecutor:
             supported, unsupported = build_supported_faults(faults, faults.__getitem__)
         self._faults = supported
         self.unsupported = unsupported
-        """The reason for each fault type that this machine cannot inject."""
+        """The fault types that this machine cannot inject, each with the reason."""
         self._journal = AsyncUndoJournal(host.data_dir, clock)
         host.inherited_fds[:] = [self._journal.lock_fd]
         self._leftover_runs = self._journal.leftover_runs
         self._resolver = TargetResolver(node, host.proxy, proxies, build_authorizer(host.kubernetes_node))
         self._injections: dict[str, tuple[Injection, ...]] = {}
         self._effects: dict[str, Effects] = {}
-        self._forgotten: set[str] = set()
+        self._forgotten_runs: set[str] = set()
         self._replacements = ReplacementMonitor(self.resolve, self._report_early_end)
         self._pod_watcher = PodWatcher(clock)
         self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
@@ -131,12 +137,12 @@ class FaultExecutor:
 
     @property
     def types(self) -> tuple[str, ...]:
-        """The fault types that this node can inject: its capabilities."""
+        """The fault types that this node can inject."""
         return tuple(sorted(self._faults))
 
     @property
     def has_reverted_leftovers(self) -> bool:
-        """Whether the reaper is running and has reverted all faults of the peer's earlier incarnations."""
+        """Whether the reaper is running and has reverted all faults from before the peer's last restart."""
         if self._leftover_runs and self._reaper.running:
             self._leftover_runs &= self.unfinished_runs()
         return self._reaper.running and not self._leftover_runs
@@ -157,7 +163,7 @@ class FaultExecutor:
         return tuple(phrase for phrases in phrases_by_fault for phrase in phrases)
 
     def _decode(self, step: ResolvedStep) -> list[DecodedFault]:
-        """Look up the faults of a step and decode their parameters. From here on, only typed values are passed."""
+        """Look up the faults of a step and decode their parameters into typed objects."""
         decoded = []
         for fault_spec in step.faults:
             fault = self.fault(fault_spec.type)
@@ -166,7 +172,7 @@ class FaultExecutor:
         return decoded
 
     def injections(self, run: str) -> tuple[tuple[str, str], ...]:
-        """Return the fault type and target of each injection of a run that was started and not forgotten."""
+        """Return the fault type and target of each injection of a started run, until `forget` is called for the run."""
         return tuple((injection.fault.type, injection.target) for injection in self._injections.get(run, ()))
 
     def describe_ineffective_faults(self, run: str) -> str | None:
@@ -284,7 +290,7 @@ class FaultExecutor:
                 )
         except Refused:
             if self._injections.pop(run, None) is not None:
-                with contextlib.suppress(RaftchaosError):  # The journal writes the mark later.
+                with contextlib.suppress(RaftchaosError):  # The journal retries the write later.
                     await self._journal.mark_done(run, ())
             raise
         if problem:
@@ -301,7 +307,7 @@ class FaultExecutor:
         The caller injects the faults itself, and ends them with `revert`.
         """
         async with self._journal.exclusive_writer():
-            # This comes first, because a write that fails may still have stored the record.
+            # Register the injections before writing, because a failed write may still have stored the record.
             self._injections[run] = injections
             self._has_injections.set()
             await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections), holder)
@@ -323,7 +329,7 @@ class FaultExecutor:
             if target in targets
         ]
         vanished_targets = set(targets) - {injection.target for injection in injections}
-        # A process may have exited since the grant. That is tolerated as long as some target remains.
+        # A process may have exited since the leader chose the targets. That is fine if another target remains.
         missing = sorted(target for target in vanished_targets if not injections or not target.startswith("process:"))
         if missing or not injections:
             raise NotFound(
@@ -375,22 +381,22 @@ class FaultExecutor:
         self._report_early_end(run, run_reasons.TARGET_RECOVERED)
 
     async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
-        """Inject and revert a fault according to its beats, until canceled or until either fails."""
+        """Inject and revert a fault according to its beats, until canceled or until an injection or revert fails."""
         assert injection.beats is not None
         beat = injection.first_beat
-        due = self._clock.boot() + injection.first_beat.delay
+        due_at = self._clock.boot() + injection.first_beat.delay
         while True:
-            await self._sleep_until(due)
+            await self._sleep_until(due_at)
             problem = None if injection.maybe_active else await self._inject_beat(run, injection, permit)
-            due = max(due, self._clock.boot()) + beat.duration
-            await self._sleep_until(due)
+            due_at = max(due_at, self._clock.boot()) + beat.duration
+            await self._sleep_until(due_at)
             problem = problem or await revert_all([injection])
             if problem:
                 self._report_early_end(run, problem)
                 return
             await self._journal.save_past_effects(run, total_effects(self._injections[run]))
             beat = next(injection.beats)
-            due += beat.delay
+            due_at += beat.delay
 
     async def _inject_beat(self, run: str, injection: Injection, permit: Callable[[], float]) -> str | None:
         """Inject the next beat under the lock and the lease, or skip it if that is not currently permitted.
@@ -411,9 +417,9 @@ class FaultExecutor:
         except Refused:
             return None
 
-    async def _sleep_until(self, due: float) -> None:
-        """Sleep until `due` on the boot clock, in short steps because timers stop during a system suspend."""
-        while (remaining := due - self._clock.boot()) > 0:  # noqa: ASYNC110 - there is no event to wait for
+    async def _sleep_until(self, due_at: float) -> None:
+        """Sleep until `due_at` on the boot clock, in short steps because timers stop during a system suspend."""
+        while (remaining := due_at - self._clock.boot()) > 0:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(min(remaining, _CLOCK_POLL_SECONDS))
 
     async def _cancel_run_tasks(self, run: str) -> None:
@@ -459,13 +465,13 @@ class FaultExecutor:
         self._effects.pop(run, None)
         self._early_ends.pop(run, None)
         for injection in self._injections.pop(run, ()):
-            # If the process that held the state is vanished_targets, there is nothing left to discard.
+            # If the process that held the state has exited, there is nothing left to discard.
             with contextlib.suppress(RaftchaosError), wrap_unexpected_errors(Refused, injection.fault.type):
                 await injection.fault.forget(injection.key, injection.target)
-        self._forgotten.add(run)
+        self._forgotten_runs.add(run)
         with contextlib.suppress(RaftchaosError):  # The next call retries the compaction.
-            if await self._journal.compact(self._forgotten):
-                self._forgotten.clear()
+            if await self._journal.compact(self._forgotten_runs):
+                self._forgotten_runs.clear()
 
     def close(self) -> None:
         """Close the undo journal, without waiting for target lookups in progress."""

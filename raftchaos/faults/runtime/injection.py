@@ -1,7 +1,11 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
-An *injection* is one fault of a run on one target. Its *effect* is a set of counters that record what it did, of which
-`touched` is zero if it did nothing. A *beat* is one active period of a fault that is switched on and off.
+A *run* is one step of a task on one node, and an *injection* is one fault of a run on one target. The *effect* of an
+injection is a set of counters that record what it did. The counter `touched` says how many things it affected. A *beat*
+is one active period of a fault that is switched on and off.
+
+`lease_end` is the time at which faults must end unless the cluster extends it. An *undo step* is plain data that tells
+another process how to revert an injection.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.state.resolved import MAX_SEED
 
 _PERMIT_POLL_SECONDS: Final = 0.1
-"""How often an injection in progress checks whether it was halted or canceled."""
+"""How often an injection in progress checks whether it is still permitted."""
 
 
 @dataclass(slots=True)
@@ -39,6 +43,7 @@ class Injection:
     target: str
     parameters: Parameters
     key: str
+    """The identifier of this fault within its run: `<run>#<index>`."""
     seed: int
     beats: Iterator[Beat] | None = None
     """The schedule by which the executor toggles the fault. None if it stays active or toggles itself."""
@@ -50,7 +55,7 @@ class Injection:
     past_effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
     """The effect counters up to the most recent revert."""
     permission_check: PermissionCheck | None = None
-    """None if no permission is required."""
+    """Checks that the fault may affect a target. None if no permission is required."""
 
     async def inject(self, lease_end: float) -> None:
         """Inject the fault. If this raises `RaftchaosError`, the fault may nevertheless be active."""
@@ -87,7 +92,7 @@ def report_targets(fault: Fault, parameters: Parameters, targets: tuple[str, ...
 
 
 def report_dry_run(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
-    """Describe what a fault would do to its targets beyond its type and parameters. Raises `RaftchaosError`."""
+    """Describe what a fault would do to its targets, if there is anything to add. Raises `RaftchaosError`."""
     phrases = [fault.dry_run(parameters, target) for target in targets]
     description = join_names(list(filter(None, phrases)))
     return (f"{fault.type} {description}",) if description else ()
@@ -118,7 +123,7 @@ def _complete_undo_step(step: UndoStep, injection: Injection) -> UndoStep:
 
 
 def undo_parameters(parameters: Parameters) -> dict[str, Any]:
-    """Encode parameters for an undo step: as plain data, which the reaper can read, and without the fault's timing."""
+    """Encode parameters as plain data for an undo step, leaving out those that control the fault's timing."""
     return {name: value for name, value in parameters.to_document().items() if name not in TIMING_PARAMETERS}
 
 
@@ -147,17 +152,17 @@ async def inject_all(
 ) -> str | None:
     """Inject concurrently, and return a description of the failure, or None if all are active.
 
-    The injections are canceled after `timeout` seconds or as soon as `permit` raises `Refused`, so a halt does not wait
-    for a fault that hangs.
+    The injections are canceled after `timeout` seconds or as soon as `permit` raises `Refused`, so an emergency stop
+    does not wait for a fault that hangs.
     """
-    injecting = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
-    forbidden = asyncio.ensure_future(_wait_until_forbidden(permit))
-    futures: list[asyncio.Future[Any]] = [injecting, forbidden]
+    all_injected = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
+    refusal = asyncio.ensure_future(_wait_until_forbidden(permit))
+    futures: list[asyncio.Future[Any]] = [all_injected, refusal]
     try:
         await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
-        if injecting.done():
-            return describe_failures(injections, injecting.result())
-        return forbidden.result() if forbidden.done() else f"the faults were not active within {timeout:.1f} s"
+        if all_injected.done():
+            return describe_failures(injections, all_injected.result())
+        return refusal.result() if refusal.done() else f"the faults were not active within {timeout:.1f} s"
     finally:
         for future in futures:
             future.cancel()

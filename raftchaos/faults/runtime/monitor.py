@@ -1,9 +1,12 @@
 """Monitors active runs for the events that end them before their duration is over.
 
-- A fault ends without being reverted, for example because its stressor is killed or its rules are deleted. The run then
-  fails (`find_ended_faults`).
-- A target exits and is replaced. The run ends so that it can move to the new target (`ReplacementMonitor`).
+- A fault ends without being reverted, for example because its load-generating process is killed or its firewall rules
+  are deleted. The run then fails (`find_ended_faults`).
+- A target exits and is replaced. The run ends, and is started again on the new target (`ReplacementMonitor`).
 - The targets that a one-shot fault terminated are serving again, which completes its run (`wait_for_recovery`).
+
+A *run* is one step of a task on one node, and an *injection* is one of its faults on one target. A *one-shot* fault,
+such as killing a process, happens once and cannot be reverted.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ log = logging.getLogger(__name__)
 
 _PROCESS_TARGET_PREFIX: Final = "process:"
 _SURVIVAL_SECONDS: Final = 3.0
-"""A target that keeps serving for this long has survived the fault. A program may finish its work before it exits."""
+"""A target that serves for this long has survived the fault. Before that, it may just be finishing its work."""
 _MIN_POLL_SECONDS = 0.1
 _MAX_POLL_SECONDS = 1.0
 _POLL_FRACTION = 0.1
@@ -39,7 +42,7 @@ _POLL_FRACTION = 0.1
 
 
 async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]) -> dict[str, str]:
-    """Return the reason for each run with a fault that ended by itself. Unresponsive faults are skipped."""
+    """Return the runs in which a fault ended by itself, each with the reason. Unresponsive faults are skipped."""
     active = [
         (run, injection)
         for run, injections in injections_by_run.items()
@@ -55,7 +58,8 @@ async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]
             if reason and injection.confirmed_active:  # A revert may have begun during the query.
                 reason_by_run[run] = f"{fault.type} ended by itself during its run: {reason} ({injection.target})"
 
-    await asyncio.gather(*map(check_fault, {injection.fault.type: injection.fault for _, injection in active}.values()))
+    faults_by_type = {injection.fault.type: injection.fault for _, injection in active}
+    await asyncio.gather(*map(check_fault, faults_by_type.values()))
     return reason_by_run
 
 
@@ -72,7 +76,7 @@ async def _query_ended_injections(fault: Fault) -> EndedInjections:
 
 
 class TrackedTargets(NamedTuple):
-    """The targets of a run that moves on to their replacements when they exit."""
+    """The targets of a run that are watched, so that the run can move to their replacements when they exit."""
 
     step: ResolvedStep
     targets: frozenset[str]
@@ -176,9 +180,10 @@ async def _wait_for_fault_recovery(injection: Injection, clock: Clock, started_a
     while True:
         is_down = await _has_targets_down(injection)
         elapsed = clock.boot() - started_at
-        if is_down or AWAY_MS_COUNTER in injection.past_effect:
+        was_ever_down = is_down or AWAY_MS_COUNTER in injection.past_effect
+        if was_ever_down:
             injection.past_effect[AWAY_MS_COUNTER] = int(1000 * elapsed)
-        if not is_down and (AWAY_MS_COUNTER in injection.past_effect or elapsed >= _SURVIVAL_SECONDS):
+        if not is_down and (was_ever_down or elapsed >= _SURVIVAL_SECONDS):
             return
         await asyncio.sleep(min(max(_POLL_FRACTION * elapsed, _MIN_POLL_SECONDS), _MAX_POLL_SECONDS))
 

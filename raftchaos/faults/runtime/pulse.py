@@ -1,4 +1,8 @@
-"""The schedule of a fault that pulses or repeats during its run, as a sequence of beats."""
+"""The schedule of a fault that is switched on and off (a *pulse*) or repeated.
+
+A schedule is a sequence of *beats*, the periods during which the fault is active. It starts with the *run*, which is
+one step of an experiment on one node.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ class Beat(NamedTuple):
     delay: float
     """Seconds from the end of the previous beat, or from the start of the run, to the start of this one."""
     duration: float
-    """Seconds for which the fault is active. This is 0 for a one-shot fault."""
+    """Seconds for which the fault is active. This is 0 for an instantaneous fault, such as killing a process."""
 
 
 IMMEDIATE_BEAT = Beat(0.0, 0.0)

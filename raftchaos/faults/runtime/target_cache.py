@@ -10,7 +10,10 @@ _MAX_ENTRIES: Final = 1_000
 
 
 class TargetCache(dict[str, T]):
-    """A dictionary by target that evicts its oldest entries, since a resolved target may never be injected."""
+    """A dictionary keyed by target, such as `process:42`, that evicts its oldest entries when it is full.
+
+    Eviction is needed because a target may be resolved but never injected, so nothing else would remove its entry.
+    """
 
     def __setitem__(self, target: str, value: T) -> None:
         self.pop(target, None)

@@ -1,7 +1,8 @@
 """Resolves the targets of a step on this node, and checks the permission to affect each of them.
 
-This happens for a dry run, before a run is granted, and again at injection. It is the only caller of `Fault.resolve`,
-so no fault can bypass the permission check.
+A *step* is a set of faults that are active together. *Resolving* finds their *targets*, such as processes or proxies.
+This happens for a dry run, before the cluster's leader lets a step start, and again at injection. This module is the
+only caller of `Fault.resolve`, so no fault can bypass the permission check.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ T = TypeVar("T")
 Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
 """Checks that a fault of a step may affect a target.
 
-It raises `Refused` if the fault may not, and `ApiServerFailed` if the permission cannot be checked right now.
+It raises `Refused` if permission is denied, and `ApiServerFailed` if the permission cannot be checked right now.
 """
 
 
@@ -53,7 +54,7 @@ class TargetResolver:
         self._proxy = proxy
         self._proxy_names = proxies
         self._authorize: Authorizer = permission or (lambda *_: None)
-        self._threads = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "looking")
+        self._threads = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "target-lookup")
 
     async def resolve(
         self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter

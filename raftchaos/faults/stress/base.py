@@ -1,8 +1,11 @@
 """The base class of the faults that run a stressor in a worker process.
 
 A *stressor* is the code that consumes a resource, and the *worker* is the child process that runs it. The main process
-starts the worker, sends it each new end of the lease, and stops it. A *token* in their environment identifies the
-worker's processes, so that the undo step can find them.
+starts the worker, sends it each new end of the *lease* (the time until which faults may stay active), and stops it.
+
+An *injection* is one fault on one target. Its *undo step* is plain data that lets any process revert it. The step finds
+the worker and its descendants by a *token* in their environment. An injection's *effect* is a set of counters, of which
+`touched` is zero if the stressor consumed nothing.
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is kill
 
 P = TypeVar("P", bound=Parameters)
 _POLL_INTERVAL_SECONDS: Final = 0.02
+_IDENTITY_FILE: Final = "what"
+"""The file in an injection's folder that holds its fault type, key and target."""
 _WORKER_MODULE: Final = "raftchaos.faults.stress.worker"
 
 
@@ -82,16 +87,16 @@ class StressorFault(CatalogueFault[P], Generic[P]):
     def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
         """Return the node's target, or one target per pod.
 
-        `check_target` is called once with None for the node, or once for each pod, with the respective cgroups as the
-        current ones. It checks that enough of the resource is available, and returns the target's name, or raises
-        `Refused`.
+        `check_target` is called once with None for the node, or once for each pod. During a call for a pod, resources
+        are measured in that pod's cgroups. The callback checks that enough of the resource is available, and returns
+        the target's name, or raises `Refused`.
         """
         if not node.pods:
             return (check_target(None),)
         names = []
         for pod in node.pods:
             container_process = read_process(oldest_pid(pods.pod_pids(pod)))
-            if container_process is None:  # Otherwise the peer's own cgroups would be measured.
+            if container_process is None:  # Without a process, our own cgroups would be measured.
                 raise NotFound(f"the pod {pod} has just ended", hint="submit the task again")
             with cgroups.use_cgroups_of(container_process.pid):
                 if not cgroups.current_cgroup_dirs():
@@ -101,7 +106,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         return tuple(sorted(names))
 
     def limits_of(self, target: str) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which headroom and limits are measured for the target's cgroups."""
+        """Return a context in which free resources and limits are measured for the target's cgroups."""
         container_process = self._container_processes.get(target)
         return cgroups.use_cgroups_of(0 if container_process is None else container_process.pid)
 
@@ -136,13 +141,13 @@ class StressorFault(CatalogueFault[P], Generic[P]):
             for folder in (self._state_dir, injection.folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
             identity = {"type": self.type, "key": key, "target": target}
-            undo.append_private(injection.folder / "what", json.dumps(identity))
+            undo.append_private(injection.folder / _IDENTITY_FILE, json.dumps(identity))
             cgroups.create_cgroup(injection.step["cgroup"])
             config = {
-                "load": self.type,
+                "stressor": self.type,
                 "parameters": stressor_parameters,
                 "deadline": lease_end,
-                "groups": container_cgroups,
+                "container_cgroups": container_cgroups,
             }
             injection.process = self._start_worker(injection, config)
             await self._wait_until_running(injection)
@@ -162,7 +167,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
             start_new_session=True,
         )
         process_config = {"parent": os.getpid(), "folder": injection.step["folder"], "cgroup": injection.step["cgroup"]}
-        process_config["beside"] = 0 if injection.container_process is None else injection.container_process.pid
+        process_config["container_pid"] = 0 if injection.container_process is None else injection.container_process.pid
         _send_line(process, json.dumps({**config, **process_config}))
         return process
 
@@ -200,15 +205,17 @@ class StressorFault(CatalogueFault[P], Generic[P]):
 
     async def ended_early(self) -> EndedInjections:
         """Return the injections whose worker has exited or was killed, unless its container ended too."""
-        return {
-            key_and_target: progress_file.read_progress(injection.folder).error
-            or f"the process of the load ended with exit code {exit_code}"
-            for key_and_target, injection in self._injections.items()
-            if injection.effect is None
-            and injection.process is not None
-            and (exit_code := injection.process.poll()) is not None
-            if injection.container_process is None or injection.container_process.is_still_running()
-        }
+        reasons = {}
+        for key_and_target, injection in self._injections.items():
+            if injection.effect is not None or injection.process is None:
+                continue
+            exit_code = injection.process.poll()
+            if exit_code is None:
+                continue
+            if injection.container_process is None or injection.container_process.is_still_running():
+                error = progress_file.read_progress(injection.folder).error
+                reasons[key_and_target] = error or f"the stressor process ended with exit code {exit_code}"
+        return reasons
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the counters that the worker reported last."""
@@ -232,7 +239,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
     def _observe(self) -> list[tuple[str, str]]:
         active = []
         pids_by_token = process_tree.scan_stressors()
-        for identity_file in sorted(self._state_dir.glob("*/what")):
+        for identity_file in sorted(self._state_dir.glob(f"*/{_IDENTITY_FILE}")):
             with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
                 identity = json.loads(identity_file.read_text())
                 token = identity_file.parent.name
@@ -251,7 +258,7 @@ async def _stop_gracefully(process: spawn.Process) -> None:
         process.stdin.close()
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _GRACE_PERIOD_SECONDS
-    while process.poll() is None and loop.time() < deadline:  # noqa: ASYNC110 - the end of a process is no event of the loop
+    while process.poll() is None and loop.time() < deadline:  # noqa: ASYNC110 - there is no event to wait for
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
 

@@ -6,7 +6,7 @@ process in a cgroup namespace may see the host's mount. Every mount is therefore
 it lists the process as a member.
 
 Where the machine allows it, each *stressor* (the processes that consume a resource for a fault) gets its own cgroup, so
-that all of its processes can be killed at once.
+that all of its processes can be killed at once. That cgroup lies below the cgroup of the *peer*, the raftchaos daemon.
 
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """
@@ -24,7 +24,7 @@ from typing import Final
 
 UNIFIED: Final = ""
 """The controller name that selects the cgroup v2 hierarchy itself."""
-_CGROUP_OWNER_PID: Final[ContextVar[int]] = ContextVar("beside", default=0)
+_CGROUP_OWNER_PID: Final[ContextVar[int]] = ContextVar("cgroup_owner_pid", default=0)
 _INIT_PROC_DIR: Final = "/proc/1"
 
 _CGROUP_PREFIX: Final = "raftchaos-"
@@ -53,9 +53,11 @@ def uses_other_process() -> bool:
 
 
 def current_cgroup_dirs() -> list[str]:
-    """Return the current cgroup's directory in each hierarchy. Joining all of them applies all limits."""
+    """Return the current cgroup's directory in each hierarchy. A process that joins them all gets all limits."""
     cgroup_text = Path(f"/proc/{_CGROUP_OWNER_PID.get() or 'self'}/cgroup").read_text()
-    ancestries = [cgroup_ancestry(line.split(":", 2)[1].partition(",")[0]) for line in cgroup_text.splitlines()]
+    # Each line is `ID:CONTROLLERS:PATH`. The first controller is enough to identify the hierarchy.
+    controller_lists = (line.split(":", 2)[1] for line in cgroup_text.splitlines())
+    ancestries = [cgroup_ancestry(controllers.partition(",")[0]) for controllers in controller_lists]
     return [str(ancestry[0]) for ancestry in ancestries if ancestry]
 
 
@@ -88,7 +90,7 @@ def read_integer(path: Path) -> int | None:
 
 @functools.lru_cache(64)
 def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, root_prefix: str = "") -> tuple[Path, ...]:
-    """Find a cgroup's ancestry in the mountinfo of a process whose root is visible at `root_prefix`."""
+    """Find a cgroup's ancestry in `mounts`, the text of a mountinfo file. Mount points lie under `root_prefix`."""
     path_by_controller: dict[str, str] = {}
     for line in cgroup_text.splitlines():
         _, controllers, path = line.split(":", 2)
@@ -99,7 +101,8 @@ def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, roo
     for line in mounts.splitlines():
         mount_fields, _, filesystem_fields = line.partition(" - ")
         kind, _, options = filesystem_fields.split(" ")[:3]
-        if path and kind == ("cgroup" if is_v1 else "cgroup2") and (not is_v1 or controller in options.split(",")):
+        is_right_hierarchy = (kind == "cgroup" and controller in options.split(",")) if is_v1 else kind == "cgroup2"
+        if path and is_right_hierarchy:
             root, mount_point = (field.replace("\\040", " ") for field in mount_fields.split(" ")[3:5])
             ancestries.append(_ancestry_in_mount(Path(root_prefix + mount_point), root, path, pid))
     return max(ancestries, key=len, default=())  # Prefer the mount that shows the most ancestors.
@@ -226,7 +229,7 @@ def io_since(cgroup: Path, device: str, before: Mapping[str, int]) -> dict[str, 
 
 
 def may_have_throttled(limits: Mapping[str, int], delta: Mapping[str, int]) -> bool:
-    """Return whether the limits may have slowed down I/O that was counted over half a second or more.
+    """Return whether the limits may have slowed down the I/O in `delta`, which spans at least half a second.
 
     The kernel throttles in time slices, and does not delay I/O that fits into a single slice.
     """
@@ -244,9 +247,9 @@ def _read_device_entry(path: Path, device: str) -> dict[str, str]:
 def _backing_device(number: str) -> tuple[int, int]:
     """Return the device behind a file system with an anonymous device number (btrfs). Raises `ValueError`."""
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
-        fields = line.split(" ")
-        source = fields[fields.index("-") + 2]
-        if fields[2] == number and source.startswith("/dev/") and os.path.exists(source):
+        _, _, mount_device, *fields = line.split(" ")
+        source = fields[fields.index("-") + 2]  # The separator is followed by the type and the source.
+        if mount_device == number and source.startswith("/dev/") and os.path.exists(source):
             device_number = os.stat(source).st_rdev
             return os.major(device_number), os.minor(device_number)
     raise ValueError("it is not on a disk (it is an in-memory or network file system)")

@@ -1,6 +1,7 @@
 """The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
 
-Its parameters are defined in `raftchaos.model.faults.host.clock_offset`.
+The command runs as a *stressor*: in a worker process that exits when the fault ends. The fault's parameters are defined
+in `raftchaos.model.faults.host.clock_offset`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
         """Return why the fault is unsupported, if libfaketime or the plug-in directory is missing."""
         library_problem = super().unsupported_reason()
         plugins_problem = (
-            None if self._host.plugins is not None else "this peer runs no commands (start it with --plugins DIR)"
+            None
+            if self._host.plugins is not None
+            else "this peer cannot run commands without a plug-in folder (start it with --plugins DIR)"
         )
         return "; ".join(problem for problem in (library_problem, plugins_problem) if problem) or None
 

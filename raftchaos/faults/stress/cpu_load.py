@@ -1,6 +1,7 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
-Its parameters are defined in `raftchaos.model.faults.host.cpu_load`.
+The busy processes form the *stressor*, which runs outside the main process. The fault's parameters are defined in
+`raftchaos.model.faults.host.cpu_load`.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ class CpuLoad(StressorFault[CpuLoadParameters]):
 def _plan_workers(parameters: CpuLoadParameters) -> tuple[int, float]:
     """Return the number of busy processes and the percentage of time for which each is busy.
 
-    The default is one process per usable CPU. Under a cgroup quota, the load is capped at what the peer can spare.
+    The default is one process per usable CPU. Under a cgroup quota, the CPU usage is capped so that raftchaos itself
+    keeps a share.
     """
     usable_cpus, has_quota = headroom.cpu_headroom()
     workers = parameters.workers or math.ceil(usable_cpus)

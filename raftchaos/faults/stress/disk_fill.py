@@ -1,6 +1,7 @@
 """The `disk_fill` fault, which fills a file system.
 
-Its parameters are defined in `raftchaos.model.faults.host.disk_fill`.
+A *stressor* in a worker process grows a file. The *floor* is the space that must stay free. The *peer* is the raftchaos
+daemon that runs this code. The fault's parameters are defined in `raftchaos.model.faults.host.disk_fill`.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class DiskFill(StressorFault[DiskFillParameters]):
         """Return the directory as the target, with symbolic links resolved.
 
         The fault is refused if there is no space to fill. It is also refused if the machine or this peer depends on the
-        file system, unless the experiment disarms the `selfHarm` check.
+        file system, unless the experiment turns off the `selfHarm` safety check.
         """
         return self.resolve_targets(
             node, lambda pod: self._check_target(parameters, filesystems.resolve_directory(parameters.path, pod), node)
@@ -57,7 +58,7 @@ class DiskFill(StressorFault[DiskFillParameters]):
                 hint="free some space, or choose a file system with more free space",
             )
         if self._fillable_bytes(parameters, path) < _MIN_FILL_BYTES:
-            raise Refused(f"{path} is filled to {parameters.percent:g} % already", hint="use a higher percentage")
+            raise Refused(f"{path} is already at least {parameters.percent:g} % full", hint="use a higher percentage")
         return filesystems.directory_target(path)
 
     def dry_run(self, parameters: DiskFillParameters, target: str) -> str:
@@ -73,14 +74,14 @@ class DiskFill(StressorFault[DiskFillParameters]):
         return [f"{filesystems.directory_of_target(target)}/.raftchaos-fill-{token}"]
 
     def stressor_parameters(self, parameters: DiskFillParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """Return how much to fill, how much to leave free, and whether to keep it free when others write."""
+        """Return how much to fill, how much to leave free, and whether to shrink when other processes write."""
         path = filesystems.directory_of_target(target)
         maintains_floor = filesystems.filesystem_of(path).in_memory or any(self._critical_contents(path))
         return {
             "file": files[0],
             "bytes": self._requested_bytes(parameters, path),
             "floor": self._floor_bytes(parameters, path),
-            "kept": maintains_floor,
+            "maintains_floor": maintains_floor,
         }
 
     def _critical_contents(self, path: str) -> Iterator[str]:

@@ -1,6 +1,7 @@
 """The `disk_io_load` fault, which keeps a disk busy.
 
-Its parameters are defined in `raftchaos.model.faults.host.disk_io_load`.
+The processes that generate the I/O form the *stressor*. The fault's parameters are defined in
+`raftchaos.model.faults.host.disk_io_load`.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
             raise Refused(
                 f"{path} is in memory, not on a disk", hint="choose a folder on the disk that you want to stress"
             )
-        needed = parameters.workers * limits.IO_STRESS_FILE_BYTES + 2 * limits.MIN_FREE_DISK_BYTES
-        if filesystems.free_bytes(path) < needed:
+        needed_bytes = parameters.workers * limits.IO_STRESS_FILE_BYTES + 2 * limits.MIN_FREE_DISK_BYTES
+        if filesystems.free_bytes(path) < needed_bytes:
             raise Refused(
                 f"{format_bytes(filesystems.free_bytes(path))} are free on {filesystems.filesystem_of(path)}, "
-                f"but {format_bytes(needed)} are needed for the files of "
+                f"but {format_bytes(needed_bytes)} are needed for the files of "
                 f"{parameters.workers} workers and the reserve",
                 hint="free some space, or use fewer workers",
             )

@@ -1,6 +1,10 @@
 """The `disk_throttle` fault, which limits the disk I/O of processes through `io.max` of cgroup v2.
 
-Its parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
+An *injection* is one use of the fault on one cgroup, identified by a key and a target. Its *effect* is a set of
+counters, of which `touched` estimates the number of throttled operations. The *peer* is the raftchaos daemon that runs
+this code.
+
+The fault's parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
 """
 
 from __future__ import annotations
@@ -40,8 +44,8 @@ class _Throttle:
     latest_counters: dict[str, int]
     """The I/O counters at the latest poll."""
     limits: dict[str, int] = field(default_factory=dict)
-    touched: int = 0
-    """The number of reads and writes in intervals with enough I/O for the limits to have had an effect."""
+    throttled_operations: int = 0
+    """The number of reads and writes, counting only polling intervals that were busy enough to be throttled."""
     effect: dict[str, int] | None = None
 
     def poll(self) -> None:
@@ -49,7 +53,7 @@ class _Throttle:
         current = cgroups.read_io_stat(self.cgroup_disk.cgroup, self.cgroup_disk.device)
         delta = {counter: count - self.latest_counters[counter] for counter, count in current.items()}
         if cgroups.may_have_throttled(self.limits, delta):
-            self.touched += delta["rios"] + delta["wios"]
+            self.throttled_operations += delta["rios"] + delta["wios"]
         self.latest_counters = current
 
 
@@ -84,6 +88,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         cgroup_disk = self._resolved[target]
         step: UndoStep = {"do": "resources.restore_io", "group": str(cgroup_disk.cgroup), "device": cgroup_disk.device}
         try:
+            # `before` holds the original limits, and `passed` holds the I/O counters so far.
             step |= {
                 "before": cgroups.read_io_limits(cgroup_disk.cgroup, cgroup_disk.device),
                 "passed": cgroups.read_io_stat(cgroup_disk.cgroup, cgroup_disk.device),
@@ -105,7 +110,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
                 cgroup_disk.cgroup, cgroup_disk.device
             )
             throttle.limits = parameters.io_max_limits()
-            throttle.touched = 0
+            throttle.throttled_operations = 0
             cgroups.write_io_limits(cgroup_disk.cgroup, cgroup_disk.device, throttle.limits)
         except OSError as error:
             raise InjectionFailed(f"the limits of {cgroup_disk.cgroup} cannot be set: {error}") from None
@@ -119,7 +124,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             with contextlib.suppress(OSError):  # The cgroup or the disk is gone.
                 throttle.poll()
             effect = undo.restore_io_limits({**throttle.step, "passed": throttle.initial_counters})
-            throttle.effect = {**effect, "touched": throttle.touched}
+            throttle.effect = {**effect, "touched": throttle.throttled_operations}
         return throttle.effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
@@ -136,10 +141,10 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             )
         except OSError:
             transferred = {}
-        return {**transferred, "touched": throttle.touched}
+        return {**transferred, "touched": throttle.throttled_operations}
 
     async def ended_early(self) -> EndedInjections:
-        """Report no injection, but poll the counters, since throttling is visible only while it happens."""
+        """Return nothing. This periodic call polls the counters, since throttling is visible only while it happens."""
         for throttle in self._throttles.values():
             if throttle.effect is None:
                 with contextlib.suppress(OSError):

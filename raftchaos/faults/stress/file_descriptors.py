@@ -1,6 +1,10 @@
 """The `file_descriptors` fault, which keeps processes from opening more files.
 
-It either lowers the RLIMIT_NOFILE of selected processes or uses up the host's descriptors. Its parameters are defined
+It either lowers the RLIMIT_NOFILE of selected processes or runs a *stressor*, a process that uses up the host's
+descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data that lets any process
+revert it. For a limited process, the counter `touched` is 1 if the process ran out of descriptors.
+
+The fault's parameters are defined
 in `raftchaos.model.faults.host.file_descriptors`.
 """
 
@@ -32,14 +36,14 @@ class _LimitInjection:
     step: UndoStep
     lowered_limit: int | None = None
     """The soft limit that was set, or None if the limit was not lowered."""
-    touched: int = 0
-    """1 once the process has been seen without a free descriptor, otherwise 0."""
+    was_exhausted: bool = False
+    """Whether the process has been seen without a free descriptor."""
 
     def poll(self) -> None:
         """Record whether the process has run out of descriptors."""
-        if self.lowered_limit is not None and not self.touched:
+        if self.lowered_limit is not None and not self.was_exhausted:
             with contextlib.suppress(OSError):  # The process is gone.
-                self.touched = int(undo.has_no_free_descriptor(self.step["pid"], self.lowered_limit))
+                self.was_exhausted = undo.has_no_free_descriptor(self.step["pid"], self.lowered_limit)
 
     def restore(self) -> None:
         """Restore the limit. Raises `RevertFailed`."""
@@ -73,7 +77,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
             return (_HOST_TARGET,)
         selected = selector.select(parameters, self._host.own_pids(), node.pods)
         for proc in selected:
-            _read_file_limits(proc)
+            _read_file_limits(proc)  # This checks the permission.
         return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def dry_run(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
@@ -99,14 +103,15 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         if proc is None:
             step |= {"start": 0, "session": 0, "soft": 0}
         else:
-            step |= {"start": proc.start_ticks, "session": proc.session, "soft": _read_file_limits(proc)[0]}
+            soft_limit, _ = _read_file_limits(proc)
+            step |= {"start": proc.start_ticks, "session": proc.session, "soft": soft_limit}
         self._limit_injections[key, target] = _LimitInjection(step)
         return [step]
 
     async def inject(
         self, key: str, target: str, parameters: FileDescriptorsParameters, seed: int, lease_end: float
     ) -> None:
-        """Start the stressor, or lower the limit so that only `leave` descriptors remain free.
+        """Start the stressor, or lower the limit so that only `parameters.leave` descriptors remain free.
 
         A process that is gone is not counted as affected.
         """
@@ -116,7 +121,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
             return
         pid = limit.step["pid"]
         limit.lowered_limit = None
-        limit.touched = 0
+        limit.was_exhausted = False
         with ProcessHandle(pid, limit.step["start"]) as handle:
             if handle.read_info() is None:
                 return
@@ -162,16 +167,14 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         active = await super().observe() or []
         for (key, target), limit in self._limit_injections.items():
             proc = read_process(limit.step["pid"])
-            if (
-                proc is not None
-                and proc.start_ticks == limit.step["start"]
-                and _read_file_limits(proc)[0] < limit.step["soft"]
-            ):
-                active.append((key, target))
+            if proc is not None and proc.start_ticks == limit.step["start"]:
+                soft_limit, _ = _read_file_limits(proc)
+                if soft_limit < limit.step["soft"]:
+                    active.append((key, target))
         return active
 
     def _effect(self, limit: _LimitInjection) -> dict[str, int]:
-        return {"limited": int(limit.lowered_limit is not None), "touched": limit.touched}
+        return {"limited": int(limit.lowered_limit is not None), "touched": int(limit.was_exhausted)}
 
 
 def open_descriptors(pid: int) -> frozenset[int]:

@@ -3,7 +3,8 @@
 A path belongs to the file system that is currently mounted there. Free space is what the programs under test would see:
 the amount that a non-root user can use, within the directory's quota.
 
-A disk fault writes only to a directory that has passed `check_writable`. Its target is `path:<directory>`.
+A disk fault's *stressor* (the code that fills or loads the disk) writes only to a directory that has passed
+`check_writable`. The fault's target is `path:<directory>`. The *peer* is the raftchaos daemon that runs this code.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from raftchaos.model.state.resolved import Pod
 
 _IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
 _USAGE_COMPARISONS: Final = 3
-"""How often the usage of two file systems is compared before they count as different."""
+"""How many times the usage of two file systems must differ before they count as separate."""
 _STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`.
 
 _TARGET_PREFIX: Final = "path:"
@@ -64,15 +65,16 @@ def filesystem_of(path: str) -> FileSystem:
             in_memory = kind in _IN_MEMORY_TYPES or any(
                 os.path.exists(upper_dir) and filesystem_of(upper_dir).in_memory for upper_dir in upper_dirs
             )
-            return FileSystem(kind, source, _unescape_mount_path(mount_fields.split(" ")[4]), in_memory)
+            _, _, _, _, mount_point, *_ = mount_fields.split(" ")
+            return FileSystem(kind, source, _unescape_mount_path(mount_point), in_memory)
     return FileSystem("", "an unknown file system", path, False)
 
 
 def free_bytes(path: str) -> int:
     """Return the bytes that a non-root user can still write. Raises `OSError`.
 
-    For an in-memory file system, the result is capped by the memory headroom. For one in a sparse image file, it is
-    capped by the space that the underlying disk can spare.
+    For an in-memory file system, the result is capped by the memory that can safely be taken. For a file system in a
+    sparse image file, the result is capped by the space that the underlying disk can spare.
     """
     status = os.statvfs(path)
     available = status.f_bavail * status.f_frsize
@@ -129,8 +131,8 @@ def _usage_fingerprint(path: str) -> tuple[int, ...]:
 def find_hidden_mount(path: str) -> str | None:
     """Return a host mount point above `path` that is missing in this peer's mount namespace, or None.
 
-    The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container, which
-    has a different root, there is nothing to compare.
+    The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container the
+    result is None, because a different root makes the mounts incomparable.
     """
     own_mounts = _read_mounts("self")
     for pid in _ancestor_pids():
@@ -150,7 +152,7 @@ def _read_mounts(pid: str) -> dict[str, tuple[str, str]]:
     Any user may read a process's mountinfo, whereas /proc/1/root is closed to most.
     """
     lines = (line.split(" ") for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines())
-    return {_unescape_mount_path(fields[4]): (fields[2], fields[3]) for fields in lines}
+    return {_unescape_mount_path(mount_point): (device, root) for _, _, device, root, mount_point, *_ in lines}
 
 
 def _deepest_mount_point(mounts: Iterable[str], path: str) -> str:

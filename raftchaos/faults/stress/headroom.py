@@ -1,8 +1,11 @@
 """Compute the *headroom*: the memory, CPU time, processes and open files that a stress fault may safely take.
 
+The *stressor* is the code that takes the resource, in a *worker* process. The *peer* is the raftchaos daemon, which
+needs resources too.
+
 The tightest limit applies, whether it comes from the machine or from a cgroup. That includes ancestor cgroups, such as
-a slice or a pod, and whatever other processes use in them is not available. Inactive page cache counts as free memory,
-as it does in Kubernetes, because the kernel reclaims it first.
+a systemd slice or a pod. What other processes use in those cgroups counts as unavailable. Inactive page cache counts as
+free memory, as it does in Kubernetes, because the kernel reclaims it first.
 
 For processes and open files, the limits of the user and of the kernel are considered as well.
 """
@@ -48,11 +51,11 @@ def total_memory() -> int:
 
 
 def available_memory() -> int:
-    """Return the bytes that can be allocated before the OOM killer acts or, for a pod, its node runs low."""
+    """Return the bytes that can be allocated before the OOM killer acts. For a pod, the node also keeps a reserve."""
     node_reserve = limits.MIN_FREE_MEMORY_BYTES if cgroups.uses_other_process() else 0
-    return max(
-        min([_machine_available_memory() - node_reserve, *(limit - used for limit, used in _cgroup_memory_limits())]), 0
-    )
+    machine_bytes = _machine_available_memory() - node_reserve
+    cgroup_bytes = [limit - used for limit, used in _cgroup_memory_limits()]
+    return max(min([machine_bytes, *cgroup_bytes]), 0)
 
 
 def memory_floor() -> int:
@@ -106,9 +109,10 @@ def _read_memory_stat(folder: Path) -> dict[str, int]:
 
 def process_headroom() -> int:
     """Return how many more processes and threads this user can start."""
-    running = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
+    # The fourth field is `RUNNABLE/EXISTING`.
+    thread_count = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
     remaining = [
-        (cgroups.read_integer(Path(f"/proc/sys/kernel/{name}")) or running) - running
+        (cgroups.read_integer(Path(f"/proc/sys/kernel/{name}")) or thread_count) - thread_count
         for name in ("pid_max", "threads-max")
     ]
     for folder in cgroups.cgroup_ancestry("pids"):
@@ -116,8 +120,8 @@ def process_headroom() -> int:
         used = cgroups.read_integer(folder / "pids.current")
         if limit is not None and used is not None:
             remaining.append(limit - used)
-    user_limit = resource.getrlimit(resource.RLIMIT_NPROC)[0]
-    if user_limit != resource.RLIM_INFINITY and os.geteuid():  # The limit does not apply to root.
+    user_limit, _ = resource.getrlimit(resource.RLIMIT_NPROC)
+    if user_limit != resource.RLIM_INFINITY and os.geteuid() != 0:  # The limit does not apply to root.
         remaining.append(user_limit - _count_user_threads(os.getuid()))
     return max(min(remaining), 0)
 
@@ -141,14 +145,8 @@ def open_file_headroom() -> int:
     """
     allocated, _, file_max = (int(word) for word in Path("/proc/sys/fs/file-nr").read_text().split())
     files_fitting_memory = available_memory() // _KERNEL_BYTES_PER_FILE
-    return max(
-        min(
-            resource.getrlimit(resource.RLIMIT_NOFILE)[1] - _WORKER_OWN_FILES,
-            (file_max - allocated) // 2,
-            files_fitting_memory // 2,
-        ),
-        0,
-    )
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return max(min(hard_limit - _WORKER_OWN_FILES, (file_max - allocated) // 2, files_fitting_memory // 2), 0)
 
 
 def cpu_headroom() -> tuple[float, bool]:

@@ -1,6 +1,7 @@
 """The `memory_pressure` fault, which allocates memory and holds it.
 
-Its parameters are defined in `raftchaos.model.faults.host.memory_pressure`.
+A *stressor* in a worker process holds the memory. *Headroom* is the amount that it can take without endangering the
+machine. The fault's parameters are defined in `raftchaos.model.faults.host.memory_pressure`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Find, kill and measure the processes of a stressor, which consume a resource for a fault.
 
-These processes are identified by a *token* in an environment variable, which all descendants inherit. The undo record
-cannot contain their PIDs, because it is written before the first process starts.
+These processes are identified by a *token* in an environment variable, which all descendants inherit. Their PIDs cannot
+be used, because the instructions for reverting the fault are recorded before the first process starts.
 
 The functions that measure run in the stressor's first process. They sum the CPU time and disk I/O of its descendants,
 including those that have exited.
@@ -32,10 +32,10 @@ _TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 
 
 def make_token(owner: str, key: str, target: str) -> str:
-    """Return the token that identifies an injection in environments, file names and cgroup names.
+    """Return the token that identifies one fault on one target in environments, file names and cgroup names.
 
-    `owner` identifies the peer. It is included because clients may choose task IDs, so two clusters may use the same
-    key.
+    `key` identifies the fault and contains its task's ID. Clients may choose task IDs, so two clusters may use the same
+    key. The token therefore also depends on `owner`, the ID of the raftchaos daemon.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 

@@ -1,6 +1,6 @@
-"""The file in which a worker reports a stressor's progress.
+"""The file in which a worker process reports the progress of its *stressor*, the code that consumes a resource.
 
-The main process and the reaper can read it even after the worker has been killed.
+The process that reverts the fault can read the file even after the worker has been killed.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class StressorProgress:
     error: str = ""
     """The reason why the stressor failed, or an empty string."""
     effect: Mapping[str, int] = field(default_factory=dict)
+    """The counters that record what the stressor has consumed."""
 
 
 class ProgressWriter:

@@ -1,6 +1,10 @@
 """The undo steps of the stress faults.
 
-The reaper imports this module, so it may use only the standard library.
+An *undo step* is a dictionary that says how to revert a fault. Executing it returns the fault's counters, of which
+`touched` is zero if the fault had no effect. A *stressor* is the set of processes that consume a resource.
+
+The reaper, a watchdog process that executes undo steps, imports this module, so the module may use only the standard
+library.
 """
 
 from __future__ import annotations
@@ -66,7 +70,7 @@ def restore_io_limits(step: dict[str, Any]) -> dict[str, int]:
 
 
 def record_lowered_limit(step: dict[str, Any], soft: int) -> None:
-    """Append the soft limit that a process is about to get to the step's `lowered` file. Raises `OSError`.
+    """Record a process's new soft limit in the file that `step["lowered"]` names. Raises `OSError`.
 
     The undo step uses the file to recognize children that have inherited the limit.
     """
@@ -82,7 +86,7 @@ def append_private(path: Path, text: str) -> None:
 
 
 def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
-    """Restore the soft limit on open files of a process and of the descendants that inherited the lowered one.
+    """Restore a process's soft limit on open files. Do the same for descendants that inherited the lowered limit.
 
     The step identifies the process by `pid`, `start` and `session`, and holds the original limit in `soft`. A limit
     that is already at least that high is left alone. A missing process counts as reverted.
@@ -92,7 +96,8 @@ def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
     soft = int(step["soft"])
     was_exhausted = False
     with contextlib.suppress(OSError):  # The process is gone.
-        was_exhausted = has_no_free_descriptor(pid, resource.prlimit(pid, resource.RLIMIT_NOFILE)[0])
+        current_limit, _ = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        was_exhausted = has_no_free_descriptor(pid, current_limit)
     was_limited = _raise_file_limit(pid, start, soft, range(soft))
     path = Path(str(step["lowered"]))
     if path.exists():
@@ -111,7 +116,8 @@ def has_no_free_descriptor(pid: int, limit: int) -> bool:
 def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
     """Raise the lowered limits of a process's descendants, and return True if none needed it."""
     descendants = find_descendants(int(step["pid"]), int(step["start"]), int(step["session"]))
-    return not [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
+    restored = [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
+    return not restored
 
 
 def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) -> bool:

@@ -4,13 +4,14 @@
 
 The first line on standard input is a JSON object with these keys:
 
-- `load` and `parameters`: the stressor's name and parameters.
-- `parent`: the PID of the peer's main process.
-- `folder`: the directory for the progress file.
+- `stressor` and `parameters`: the stressor's name and parameters.
+- `parent`: the PID of the raftchaos daemon's main process.
+- `folder`: the directory for the file in which the worker reports its progress.
 - `cgroup`: the stressor's own cgroup, if it has one.
-- `deadline`: the end of the lease, in seconds of CLOCK_BOOTTIME.
-- `beside` and `groups`: for a pod, a process of the container and the cgroups to join. The worker exits when that
-  process does, because the worker would otherwise keep the cgroups alive.
+- `deadline`: the end of the *lease* (the time until which faults may stay active), in seconds of CLOCK_BOOTTIME.
+- `container_cgroups`: if the target is a pod, the cgroups to join.
+- `container_pid`: if the target is a pod, a process of its container. The worker exits when that process does, because
+  the worker would otherwise keep the cgroups alive.
 
 Each further line is a later deadline. The worker releases its resources and exits when the deadline passes, its input
 is closed, or the main process dies.
@@ -33,6 +34,7 @@ from raftchaos.faults.stress.stressors import Stressor, StressorError, make_stre
 from raftchaos.faults.stress.stressors.workers import die_with_parent
 
 _PROGRESS_INTERVAL_SECONDS: Final = 0.1
+_STDIN_FD: Final = 0
 _READ_SIZE_BYTES: Final = 65_536
 
 
@@ -43,7 +45,9 @@ class LeaseDeadline:
         """Create the deadline. It also passes when the process `container_pid` exits, unless that is 0."""
         self._end = end
         self._partial_line = b""
-        self._watched_fds = [0, *([os.pidfd_open(container_pid)] if container_pid else [])]
+        self._watched_fds = [_STDIN_FD]
+        if container_pid:
+            self._watched_fds.append(os.pidfd_open(container_pid))
         self.closed = False
         """Whether standard input was closed or the container's process has exited."""
 
@@ -54,10 +58,11 @@ class LeaseDeadline:
 
     def wait(self, seconds: float) -> None:
         """Wait for up to `seconds`, and read any new deadlines that arrive."""
-        ready = select.select(self._watched_fds, [], [], seconds)[0]
-        self.closed = self.closed or ready not in ([], [0])
-        if 0 in ready:
-            data = os.read(0, _READ_SIZE_BYTES)
+        ready_fds, _, _ = select.select(self._watched_fds, [], [], seconds)
+        has_container_exited = any(fd != _STDIN_FD for fd in ready_fds)
+        self.closed = self.closed or has_container_exited
+        if _STDIN_FD in ready_fds:
+            data = os.read(_STDIN_FD, _READ_SIZE_BYTES)
             self.closed = self.closed or not data
             *lines, self._partial_line = (self._partial_line + data).split(b"\n")
             for line in lines:
@@ -80,7 +85,7 @@ def run_stressor(stressor: Stressor, progress: ProgressWriter, deadline: LeaseDe
         with contextlib.suppress(OSError):
             stressor.stop()
         return 1
-    with contextlib.suppress(OSError):  # The undo step removes anything that remains.
+    with contextlib.suppress(OSError):  # Reverting the fault removes anything that remains.
         stressor.stop()
     progress.write(StressorProgress(False, "", stressor.effect()))
     return 0
@@ -91,7 +96,7 @@ def configure_process(config: dict[str, Any]) -> None:
     die_with_parent(int(config["parent"]))
     if os.sched_getscheduler(0) != os.SCHED_OTHER:  # A stressor must not inherit a real-time priority.
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-    if config["cgroup"]:  # Otherwise the worker stays in the peer's cgroup.
+    if config["cgroup"]:  # Otherwise the worker stays in its parent's cgroup.
         with contextlib.suppress(OSError):
             cgroups.join_cgroup(str(config["cgroup"]))
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
@@ -102,18 +107,18 @@ def main() -> int:
     """Run the worker and return its exit code."""
     line = b""
     while not line.endswith(b"\n"):
-        data = os.read(0, 1)
+        data = os.read(_STDIN_FD, 1)
         if not data:
             return 0
         line += data
     config = json.loads(line)
     configure_process(config)
     progress = ProgressWriter(Path(config["folder"]))
-    container_pid = int(config["beside"])
+    container_pid = int(config["container_pid"])
     with cgroups.use_cgroups_of(container_pid):
-        stressor = make_stressor(str(config["load"]), config["parameters"])
+        stressor = make_stressor(str(config["stressor"]), config["parameters"])
         try:
-            for folder in config["groups"]:  # Join last, because the container may have little CPU time.
+            for folder in config["container_cgroups"]:  # Join last: the container may have little CPU time.
                 cgroups.join_cgroup(str(folder))
             deadline = LeaseDeadline(float(config["deadline"]), container_pid)
         except OSError as error:

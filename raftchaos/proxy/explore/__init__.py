@@ -1,9 +1,13 @@
-"""The proxies' side of the search for weak spots: the components of the `explore` fault.
+"""The proxies' side of an exploration: the components of the `explore` fault.
 
-A *trial* is one request with a chosen set of faults, and a *candidate* is one kind of fault at one proxy. The leader
-sends each node an *assignment* of trial tokens. The *entry*, the proxy in front of the service, attaches each token to
-one request. The services propagate it in a header, and each proxy behind the entry injects the candidate that the token
-names for it. A request without a token gets no fault, unless a *global fault* is active.
+An *exploration* is the automatic search for sets of faults that break a service. A *trial* is one request with a chosen
+set of faults, and a *candidate* is one kind of fault at one proxy. A *trial token* is a header value that names the
+candidates of a trial.
+
+The cluster's leader sends each node a batch of trial tokens, the *assignment*. The *entry*, the proxy in front of the
+service, attaches each token to one request. The services propagate the header, and each proxy behind the entry injects
+the candidate that the token names for that proxy. A request without a token gets no fault, unless a *global fault* (one
+that affects all traffic) is active.
 
 - `ingress` is the entry: it selects requests, attaches tokens and records the outcomes.
 - `classifier` decides whether a response was served, failed or is suspicious.

@@ -1,8 +1,11 @@
 """Writes, reads and removes the trial token in a request header, by default W3C `baggage`.
 
-During a search for weak spots, the *entry* (the proxy in front of the service) adds a trial token to a request, to tell
-the proxies further along the call chain which faults to inject into that request. The token travels as one *member* of
-a header that the services propagate, next to whatever else that header carries.
+A *trial* is one request with a chosen set of faults. The proxy in front of the service adds a *trial token* to that
+request, which tells the proxies further along the call chain which faults to inject. The token travels as one *member*
+(list item) of a header that the services propagate, next to whatever else that header carries.
+
+A request's *head* is its request line and headers. `head.fields` holds raw bytes for HTTP/1.1, and pairs of name and
+value for HTTP/2.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ class TrialHeaderCodec:
 
     A token is `<tag><checksum>.<trial number>.<faults>`, where the tag identifies the task. In a list header it is the
     member `raftchaos=TOKEN`. Any other header is opaque text, which some services propagate only if it consists of
-    letters, digits, `-` and `_`. To such a header, `-raftchaos_TOKEN` is appended, with `_` in place of the dots.
+    letters, digits, `-` and `_`. Such a header gets the suffix `-raftchaos_TOKEN`, with `_` in place of the dots.
     """
 
     def __init__(self, header: str, seed: int) -> None:
@@ -78,7 +81,7 @@ class TrialHeaderCodec:
         if b"%" in text and (match is None or self._parse_token(match) is ALTERED_TOKEN):
             match = self._search_token(unquote_to_bytes(text))
         if match is None:
-            return ALTERED_TOKEN if b"RAFTCHAOS" in text else None
+            return ALTERED_TOKEN if b"RAFTCHAOS" in text else None  # A service may have uppercased the header.
         return self._parse_token(match)
 
     def _parse_token(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
@@ -97,7 +100,7 @@ class TrialHeaderCodec:
         return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(payload, self._salt), self._field_separator, payload)
 
     def add_token(self, head: RequestHead, member: bytes) -> RequestHead:
-        """Return the head with a member added to the header's first line, since many services read no other line."""
+        """Return the head with a member added to the header's first occurrence, as many services ignore the others."""
         fields = head.fields
         if self._is_tracestate:
             fields = _with_traceparent(fields, member)
@@ -110,6 +113,7 @@ class TrialHeaderCodec:
             fields = fields[:begin] + self._append_member(match[1], member) + fields[end:]
         else:
             fields = b"%s%s: %s\r\n\r\n" % (fields[:-2], self._header, member)
+        # This is faster than `head._replace(fields=fields)`.
         return RequestHead(head.method, head.target, head.version, fields, *head[4:])
 
     def _append_member(self, value: bytes, member: bytes) -> bytes:

@@ -1,8 +1,13 @@
-"""Builds the proxy faults that implement a *candidate*, which is one kind of fault that a search may inject.
+"""Builds the proxy faults that implement the candidates of an exploration.
 
-A candidate becomes one ordinary fault for each protocol that its proxy may carry. The candidate applies either to the
-requests whose *trial token* (a header value that lists candidates) names it, or to all traffic. In the second case it
-is called a *global fault*, and has the flag `everybody`.
+An *exploration* is the automatic search for faults that break a service, and a *candidate* is one kind of fault that it
+may inject at one proxy. A candidate becomes one ordinary fault for each protocol that its proxy may carry.
+
+A candidate normally applies only to requests whose *trial token* (a header value that lists candidates) names it. A
+*global fault* is a candidate that applies to all traffic instead. `Candidate.everybody` is true for those.
+
+An *effect* is a set of counters that record what a fault did. A *toxic* is the state and behavior of one fault on one
+connection.
 """
 
 from __future__ import annotations
@@ -21,44 +26,49 @@ from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, Tim
 from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
 
 _HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
-"""The prefixes of the counters that `on_unsupported_traffic` receives for variants of HTTP. Such traffic is not reset."""
+"""The prefixes of those `kind` values of `on_unsupported_traffic` that mean a variant of HTTP, which is not reset."""
 
 
 class CandidateEffect(EffectCounters, ExchangeObserver):
     """Counts the changes that one candidate makes and the responses to its requests.
 
-    All effects are also forwarded to the effect of the whole search.
+    All effects are also forwarded to the effect of the whole exploration.
     """
 
-    __slots__ = ("_answered", "_changed", "_fault_index", "_search_effect")
+    __slots__ = ("_completed_requests", "_effect_count", "_exploration_effect", "_fault_index")
 
-    def __init__(self, fault_index: int, search_effect: EffectCounters) -> None:
+    def __init__(self, fault_index: int, exploration_effect: EffectCounters) -> None:
         super().__init__()
         self._fault_index = fault_index
-        self._search_effect = search_effect
-        self._changed = self._answered = 0
+        self._exploration_effect = exploration_effect
+        self._effect_count = self._completed_requests = 0
 
     def add_delay(self, seconds: float, counter: str = "") -> None:
-        self._changed += bool(counter)
-        self._search_effect.add_delay(seconds, counter)
+        if counter:
+            self._effect_count += 1
+        self._exploration_effect.add_delay(seconds, counter)
 
     def add(self, name: str, amount: float = 1) -> None:
-        self._search_effect.add(name, amount)
+        self._exploration_effect.add(name, amount)
 
     def add_affected(self, name: str, amount: float = 1) -> None:
-        self._changed += bool(amount)
-        self._search_effect.add_affected(name, amount)
+        if amount:
+            self._effect_count += 1
+        self._exploration_effect.add_affected(name, amount)
 
     def on_complete(self, status: int, seconds: float) -> None:
-        self._answered += bool(status)
+        if status:
+            self._completed_requests += 1
 
     def take_counts(self) -> InjectionCounts | None:
         """Return and reset the counts, or return None if both are zero."""
-        changed = self._changed
-        answered = self._answered
-        self._changed = 0
-        self._answered = 0
-        return InjectionCounts(self._fault_index, changed, answered) if changed or answered else None
+        effect_count = self._effect_count
+        completed_requests = self._completed_requests
+        self._effect_count = 0
+        self._completed_requests = 0
+        if not (effect_count or completed_requests):
+            return None
+        return InjectionCounts(self._fault_index, effect_count, completed_requests)
 
 
 class RequestFaults(NamedTuple):
@@ -78,7 +88,7 @@ def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffec
     fault = _decode(candidate)
     http = http_equivalent(fault, is_global=candidate.everybody)
     grpc = grpc_equivalent(fault)
-    return RequestFaults(_build(http, seed), grpc and _build(grpc, seed), effect)
+    return RequestFaults(_build(http, seed), None if grpc is None else _build(grpc, seed), effect)
 
 
 def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:

@@ -1,7 +1,7 @@
 """Classifies a response as served, failed or suspicious, from its status and the start of its body.
 
-A *suspicious* response resembles an error that the experiment does not define as a failure. The search compares such
-responses with the responses to fault-free requests.
+A *suspicious* response resembles an error that the experiment does not define as a failure. The *exploration*, the
+automatic search for faults that break a service, compares such responses with the responses to fault-free requests.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ _GZIP_MAGIC: Final = b"\x1f\x8b"
 _ERROR_PHRASES: Final = (
     rb"(?:internal server error|internal error|service unavailable|bad gateway|something went wrong)"
 )
+# Matches a body that starts like an error in JSON, plain text or HTML.
 _MATCH_ERROR_BODY: Final = re.compile(
     rb"\s*+(?:"
     # In JSON, only the outermost object counts: a correct list of jobs may include failed ones.
@@ -54,9 +55,9 @@ def classify_response(response: bytes, *, status: int, chunked: bool, error_text
         searched_text = _redirect_target(response, status) + (_gunzip(body) if body.startswith(_GZIP_MAGIC) else body)
         if any(text in searched_text for text in error_texts):
             return ResponseClass.FAILED
-    # A redirect or a 4xx status may be correct. The search checks whether it occurs only with a fault.
-    suspicious = status != _NOT_MODIFIED and (status >= 300 or _MATCH_ERROR_BODY(body))
-    return ResponseClass.LOOKS_WRONG if suspicious else ResponseClass.SERVED
+    # A redirect or a 4xx status may be correct. The exploration checks whether it occurs only with a fault.
+    is_suspicious = status != _NOT_MODIFIED and (status >= 300 or _MATCH_ERROR_BODY(body))
+    return ResponseClass.LOOKS_WRONG if is_suspicious else ResponseClass.SERVED
 
 
 def response_fingerprint(response: bytes, status: int) -> int:

@@ -1,11 +1,15 @@
-"""The entry of a search for weak spots: the proxy in front of the service.
+"""The *entry* of an exploration: the proxy in front of the service.
 
-The entry attaches a *trial token* to some requests, the *participants*. The token names the faults that the other
-proxies inject into that request. The entry reports the outcome of each participant, and counts all other requests by
-endpoint. The entry also removes tokens that come from outside, and never selects a health check.
+An *exploration* is the automatic search for faults that break a service. It consists of *trials*, each of which is one
+request with a chosen set of faults. The entry attaches a *trial token* to some requests, the *participants*. The token
+names the faults that the other proxies inject into that request.
 
-`ParticipantSelector` chooses the requests that get a token. The leader sends the tokens in an *assignment*, and the
-selector enforces the experiment's limits, whatever an assignment asks for.
+The entry reports the outcome of each participant, and counts all other requests by *endpoint* (method and path
+pattern). It also removes tokens that come from outside, and never selects a health check.
+
+The cluster's leader sends the tokens in batches, called *assignments*. `ParticipantSelector` chooses the requests that
+get a token, and enforces the experiment's limits regardless of the assignment. A *toxic* is the part of a fault that is
+attached to one connection.
 """
 
 from __future__ import annotations
@@ -47,7 +51,7 @@ _MAX_BURST: Final = 2
 _MAX_ENDPOINT_CREDIT: Final = 2.0
 """The credit, in participants, that one endpoint can save up."""
 _MAX_REMEMBERED_ENDPOINTS: Final = 1_000
-"""Beyond this number, the endpoint that has had no assignment for the longest time is forgotten."""
+"""The most endpoints whose credit is kept. The least recently assigned endpoint is dropped first."""
 _EPSILON: Final = 1e-9
 """The tolerance for rounding errors: twenty times 0.05 must count as 1."""
 
@@ -61,25 +65,30 @@ _FIND_HEALTH_CHECK_HEADER: Final = re.compile(
 ).search
 """Finds the headers of probes and health checks.
 
-Failing such requests would distort a verdict, or get a server restarted or taken out of service.
+Failing such requests would distort the experiment's result, or get a server restarted or taken out of service.
 """
 _GRPC_HEALTH: Final = b"/grpc.health."
 
 
 class _EndpointBucket:
-    """An endpoint's credit toward its next participant. It is kept across assignments, for rare endpoints."""
+    """An endpoint's credit toward its next participant.
+
+    The credit is kept across assignments, because a rarely used endpoint earns too little during one of them.
+    """
 
     __slots__ = ("credit", "queue_position", "required_credit", "share", "tokens")
 
     def __init__(self) -> None:
         self.share = 0.0
+        """The fraction of the endpoint's requests that should take part, which is the credit that each request earns.
+        """
         self.tokens: deque[TrialToken] = deque()
         self.credit = 0.0
         """The unspent credit that the endpoint's requests have earned. One participant costs 1."""
         self.required_credit = 0.0
         """The randomized credit at which the next participant is due, or 0 if it has not been chosen yet."""
         self.queue_position = 0.0
-        """The total credit at which the endpoint is next in line, or 0 if it is not waiting."""
+        """The shared credit at which the endpoint's turn comes, or 0 if it is not waiting."""
 
 
 class ParticipantSelector:
@@ -90,6 +99,7 @@ class ParticipantSelector:
     """
 
     def __init__(self, customers_share: float, seed: int) -> None:
+        """Create a selector. `customers_share` is the largest fraction of all requests that may take part."""
         self._total_share = customers_share
         self._max_endpoint_share = max(customers_share, limits.MAX_ENDPOINT_SHARE)
         self._random: Callable[[], float] = RandomSequence(seed, "participants").next
@@ -130,7 +140,8 @@ class ParticipantSelector:
         total_credit = self._requests * self._total_share + _EPSILON
         if not bucket.queue_position:
             # Without jitter, every twentieth request might always be the same step of a cycle that clients repeat.
-            bucket.required_credit = bucket.required_credit or 1 + (1 - bucket.share) * self._random()
+            if not bucket.required_credit:
+                bucket.required_credit = 1 + (1 - bucket.share) * self._random()
             if credit + _EPSILON < bucket.required_credit:
                 return None
             bucket.queue_position = self._last_queue_position = (
@@ -141,6 +152,16 @@ class ParticipantSelector:
         bucket.credit -= 1
         bucket.required_credit = bucket.queue_position = 0.0
         return bucket.tokens.popleft()
+
+
+class _RequestCounts:
+    """The finished requests to one endpoint that had no trial token."""
+
+    __slots__ = ("failed_or_late", "requests")
+
+    def __init__(self) -> None:
+        self.requests = 0
+        self.failed_or_late = 0
 
 
 class _NonParticipantWatcher(ExchangeObserver):
@@ -157,10 +178,11 @@ class _NonParticipantWatcher(ExchangeObserver):
         counts = counts_by_endpoint.get(self._endpoint)
         if counts is None:
             counts = counts_by_endpoint.setdefault(
-                self._endpoint if len(counts_by_endpoint) < _MAX_COUNTED_ENDPOINTS else OTHER, [0, 0]
+                self._endpoint if len(counts_by_endpoint) < _MAX_COUNTED_ENDPOINTS else OTHER, _RequestCounts()
             )
-        counts[0] += 1
-        counts[1] += is_failure(status) or seconds > self._entry.late_seconds
+        counts.requests += 1
+        if is_failure(status) or seconds > self._entry.late_seconds:
+            counts.failed_or_late += 1
 
 
 class _ParticipantWatcher(ExchangeObserver):
@@ -219,12 +241,13 @@ class SearchEntry(TrafficFault):
         late_ms = exploration.late_ms or 1000 * limits.TRIAL_GRACE_SECONDS
         self._request_timeout = late_ms / 1000 + limits.TRIAL_GRACE_SECONDS
         self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
+        """A response that takes longer than this counts as late."""
         self.error_texts = [text.encode() for text in exploration.error_texts]
         self.in_flight: dict[int, _ParticipantWatcher] = {}
         """The unfinished participants, by trial number."""
         self.outcomes: list[TrialOutcome] = []
-        self.non_participants: dict[str, list[int]] = {}
-        """For each endpoint, the numbers of finished and of failed or late requests that had no token."""
+        self.non_participants: dict[str, _RequestCounts] = {}
+        """The counts of the requests without a token, by endpoint."""
 
     def exchange(self, assignment: Assignment | None, now: float, sent_at: float) -> TrialReport:
         """Apply a new assignment, if any, and return the entry's part of the report. See `Explore.exchange`."""
@@ -259,26 +282,32 @@ class SearchEntry(TrafficFault):
         counts_by_endpoint = self.non_participants
         self.non_participants = {}
         remainder = [counts_by_endpoint.pop(OTHER)] if OTHER in counts_by_endpoint else []
-        busiest = sorted(counts_by_endpoint.items(), key=lambda item: -item[1][0])
+        busiest = sorted(counts_by_endpoint.items(), key=lambda item: -item[1].requests)
         remainder += [counts for _, counts in busiest[_MAX_REPORTED_ENDPOINTS:]]
-        reported = busiest[:_MAX_REPORTED_ENDPOINTS]
+        reported = [
+            NonParticipantCounts(endpoint, counts.requests, counts.failed_or_late)
+            for endpoint, counts in busiest[:_MAX_REPORTED_ENDPOINTS]
+        ]
         if remainder:
-            reported.append((OTHER, [sum(column) for column in zip(*remainder, strict=True)]))
-        return tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in reported)
+            requests = sum(counts.requests for counts in remainder)
+            failed_or_late = sum(counts.failed_or_late for counts in remainder)
+            reported.append(NonParticipantCounts(OTHER, requests, failed_or_late))
+        return tuple(reported)
 
     def admit(self, request: Exchange | Http2Stream, now: float) -> None:
-        """Remove foreign tokens from an incoming request, and attach a trial token if the request takes part."""
+        """Remove any existing tokens from an incoming request, and attach a trial token if the request takes part."""
         request.head = head = self._codec.remove_tokens(request.head)
         if head.upgrade or not head.well_formed or _is_health_check(head):
             return
         endpoint = endpoint_of(head.method, path_of(head))
+        # Once the tokens have expired, the request is counted under "", which has no tokens.
         token = self._selector.select(endpoint if now < self._expires_at else "")
         if token is None:
             request.observer = _NonParticipantWatcher(self, endpoint)
             return
         request.head = self._codec.add_token(head, self._codec.encode_token(token))
         request.observer = self.in_flight[token.number] = _ParticipantWatcher(
-            self, token.number, now, bool(token.faults)
+            self, token.number, now, excluded_from_stats=bool(token.faults)
         )
         self.effect.add_affected("participants")
 

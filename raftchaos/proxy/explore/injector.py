@@ -1,8 +1,12 @@
-"""Injects the faults of a search for weak spots at a proxy behind the entry.
+"""Injects the faults of an exploration at a proxy behind the entry.
 
-The *entry*, the proxy in front of the service, attaches a *trial token* to some requests. The injector reads the token
-of each request, records its trial number for the next report, and applies the fault that the token names for this proxy
-to that request only.
+An *exploration* is the automatic search for faults that break a service. The faults that it may try are its
+*candidates*, and a *trial* is one request with some of them. The *entry*, the proxy in front of the service, attaches a
+*trial token* to such a request.
+
+The injector reads the token of each request, and records its trial number for the next report to the cluster's leader.
+It then applies the fault that the token names for this proxy, to that request only. A *toxic* is the state and behavior
+of one fault on one connection.
 """
 
 from __future__ import annotations
@@ -52,14 +56,14 @@ class TrialInjector(TrafficFault):
         self._strip_tokens = strip_tokens
         self._faults = {b"%d" % index: request_faults for index, request_faults in faults.items()}
         self._trial_numbers: deque[int] = deque(maxlen=max_trials)
-        self._requests = self._rewritten = 0
+        self._requests = self._altered_tokens = 0
         self.grpc_calls = 0
         """The number of gRPC calls since the last report."""
         self.other_protocols = 0
         """The number of calls and connections of other protocols that have ended since the last report."""
         self.open_other_protocols = 0
-        """The number of open connections of other protocols. Pooled connections thus count in every report."""
-        # Each hook of a toxic slows down every request on its connection, so only those that may be needed are enabled.
+        """The number of open connections of other protocols. Each report includes them, since pools keep them open."""
+        # Each hook of a toxic slows down every request on its connection. Sample toxics show which hooks are needed.
         toxics = [
             toxic
             for request_faults in faults.values()
@@ -79,9 +83,14 @@ class TrialInjector(TrafficFault):
         """Return and reset the counts of the traffic since the last call."""
         other_protocols = self.other_protocols + self.open_other_protocols
         observation = ProxyObservation(
-            self._name, self._requests, self._rewritten, other_protocols, tuple(self._trial_numbers), self.grpc_calls
+            self._name,
+            self._requests,
+            self._altered_tokens,
+            other_protocols,
+            tuple(self._trial_numbers),
+            self.grpc_calls,
         )
-        self._requests = self._rewritten = self.other_protocols = self.grpc_calls = 0
+        self._requests = self._altered_tokens = self.other_protocols = self.grpc_calls = 0
         self._trial_numbers.clear()
         return observation
 
@@ -94,7 +103,7 @@ class TrialInjector(TrafficFault):
         if token is None:
             return None
         if token is ALTERED_TOKEN:
-            self._rewritten += 1
+            self._altered_tokens += 1
             return None
         trial_number, fault_indexes = token
         self._trial_numbers.append(trial_number)
@@ -134,9 +143,9 @@ class _TrialInjectorToxic(Toxic):
         self.may_close = injector.may_close  # type: ignore[misc]
         self.acts_on_responses = injector.acts_on_responses  # type: ignore[misc]
         self._toxics: dict[TrafficFault, Toxic | None] = {}  # Each is created on first use.
-        # A toxic that may close the connection keeps its request forever, so there is at most one.
+        # There is at most one toxic that may close the connection, because its request never completes.
         self._closing_toxic: Toxic | None = None
-        self._held_until = NEVER
+        self._held_until = NEVER  # The time at which a connection that withholds data is closed.
         self._is_other_protocol = False
 
     def _toxic_for(self, fault: TrafficFault, now: float) -> Toxic | None:
@@ -185,13 +194,14 @@ class _TrialInjectorToxic(Toxic):
         if not isinstance(toxic, Toxic) or toxic.is_reverted or not toxic.shapes(direction):
             return [(at, data)]
         chunks = toxic.shape(direction, exchange, at, data)
+        # Each chunk is a pair of due time and data. A last chunk that is never due means that data is withheld.
         if self.may_close and chunks and chunks[-1][0] == NEVER:
             self._held_until = min(self._held_until, at + limits.MAX_TRIAL_HANG_SECONDS)
             self._sync_with_closing_toxic()
         return chunks
 
     def eof_due_at(self, direction: int, at: float) -> float:
-        """Close a stalled connection when its client closes. A long search would otherwise accumulate thousands."""
+        """Close a stalled connection when its client closes. Thousands could otherwise accumulate."""
         if direction == UPSTREAM and (self._closing_toxic is not None or self._held_until != NEVER):
             self.close_mode = CloseMode.DISCARD_AND_CLOSE
         return at
@@ -202,10 +212,10 @@ class _TrialInjectorToxic(Toxic):
         Otherwise the client would send its next request before it sees the end of the connection, and that request
         would fail although nothing was down.
         """
-        exchange = queue.chunks[-1][2]
+        _, _, exchange = queue.chunks[-1]
         if direction == UPSTREAM or exchange is None or exchange.trial_toxic is None:
             return
-        index, data = next((index, chunk[1]) for index, chunk in enumerate(queue.chunks) if chunk[2] is exchange)
+        index, data = next((index, data) for index, (_, data, owner) in enumerate(queue.chunks) if owner is exchange)
         response = exchange.response  # This is None if the response arrived in one piece.
         starts_with_head = (
             match_complete_response(data) if response is None else response.well_formed and data == response.fields

@@ -246,7 +246,7 @@ def test_a_person_takes_back_and_is_told_what_is_not_written(stage: Stage, how: 
     assert not stage.stands(victim)
     assert time.monotonic() - began < 20, "nobody waits for the disk"
     assert reverted.reverted == ()
-    assert reverted.problem_by_run["t/1/0/a/1"].startswith("it is reverted")
+    assert reverted.problem_by_run["t/1/0/a/1"].startswith("the run was reverted")
     if how == "hangs":
         stage.thaw()
         until(lambda: stage.by() == ["command"], "it is written down")

@@ -141,7 +141,7 @@ def test_a_load_that_somebody_kills_fails_its_step(cluster: Cluster) -> None:
         helper.kill()
     view = cluster.wait_task(task, 30)
     assert view["status"] == "failed"
-    assert "ended by itself during its run: the process of the load ended" in str(view)
+    assert "ended by itself during its run: the stressor process ended" in str(view)
 
 
 @pytest.mark.parametrize("harm", PEER_FAILURES)

@@ -72,9 +72,9 @@ async def test_the_reaper_ends_the_command_and_all_below_it(tmp_path: Path, plug
 
 
 async def test_commands_are_the_operators(tmp_path: Path, plugins: Path) -> None:
-    with pytest.raises(Refused, match="nothing is not run"):
+    with pytest.raises(Refused, match="refusing to run the command nothing"):
         FaultDriver("clock_offset", {"command": ["nothing"]}, tmp_path, plugins=plugins).resolve()
-    with pytest.raises(Refused, match="runs no commands of experiments"):
+    with pytest.raises(Refused, match="cannot run an experiment's commands"):
         FaultDriver("clock_offset", {"command": ["clock"]}, tmp_path).resolve()
     (plugins / "clock").chmod(0o777)
     with pytest.raises(Refused, match="can be changed by other users"):

@@ -260,7 +260,7 @@ def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pyt
     monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: asked.append(name) or (answered.wait(30) and []))
     monkeypatch.setattr(limits, "HOST_LOOKUP_TIMEOUT", 0.05)
     try:
-        with pytest.raises(NotFound, match=r"db\.test cannot be looked up: no response in time"):
+        with pytest.raises(NotFound, match=r"db\.test cannot be resolved: the lookup timed out"):
             resolve_names_blocking(["db.test"] * 60)
     finally:
         answered.set()

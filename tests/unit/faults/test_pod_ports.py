@@ -128,7 +128,7 @@ def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_di
     known, elsewhere, sealed = KubeletProbe(80, "/up"), KubeletProbe(81, "/up"), KubeletProbe(80, "/up", tls=True)
     for disarmed, probes, spared, told in (
         ((), (known, elsewhere), (known,), None),
-        ((), (known, sealed), (known,), "also hits the kubelet's probes at web-2.shop:80, as they use TLS"),
+        ((), (known, sealed), (known,), "also affects the kubelet's probes at web-2.shop:80, as they use TLS"),
         ((KUBELET_PROBES_SAFETY_NET,), (known, sealed), (), None),
     ):
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))

@@ -306,7 +306,7 @@ async def test_commands_are_those_of_the_operator(tmp_path: Path) -> None:
     assert isinstance(await asked(probe("command", {"command": ["other"]}), allowed), HelperFailed)
     failure = await asked(probe("command", command))
     assert isinstance(failure, HelperFailed)
-    assert failure.error.startswith("this peer runs no commands of experiments")
+    assert failure.error.startswith("this peer cannot run an experiment's commands")
     late = probe("command", {"command": ["check", "7", "1000"]}, timeout_seconds=2.0)
     assert await asked(late, allowed) == ResponseTimeout(2)
     pid = int((tmp_path / "check.pid").read_text())

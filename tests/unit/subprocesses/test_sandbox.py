@@ -62,7 +62,7 @@ def test_a_sealed_process_gets_nothing(told: AttackOptions, user: int) -> None:
     found = tries(told)
     assert found["got"] == []
     assert found["left"] == [], "system calls that nobody has allowed"
-    assert found["missing"].keys() <= ({"a user of their own"} if user else set())
+    assert found["missing"].keys() <= ({"separate user"} if user else set())
 
 
 @pytest.mark.parametrize("user", USERS)
@@ -70,7 +70,7 @@ def test_landlock_alone_keeps_files_ports_and_signals(told: AttackOptions, user:
     """Should a system call be left that nobody has thought of."""
     told |= {"user": user, "without": "system_calls"}
     found = tries(told)
-    if "no files, ports and signals" in found["missing"]:
+    if "isolation of files, ports and signals" in found["missing"]:
         pytest.skip("this kernel has no Landlock")
     assert {one for one in found["got"] if one.startswith(("a file", "a new file", "a port", "the list"))} == set()
 
@@ -91,7 +91,7 @@ def test_where_a_container_takes_the_capabilities_of_root_that_is_told() -> None
     ]
     done = subprocess.run(command, env=spawn.sandbox_environment(), capture_output=True, timeout=60, check=True)
     missing = {wall: why for wall, why in json.loads(done.stdout).items() if why}
-    assert missing == {"a user of their own": "the peer lacks CAP_KILL, CAP_SETGID, CAP_SETUID"}
+    assert missing == {"separate user": "the peer lacks CAP_KILL, CAP_SETGID, CAP_SETUID"}
 
 
 def test_a_helper_keeps_only_what_it_is_given() -> None:

@@ -43,7 +43,7 @@ class Stressor(Protocol):
         ...
 
     def effect(self) -> dict[str, int]:
-        """Return the counters so far, which include `touched`."""
+        """Return the counters so far. The counter `touched` is zero if the stressor has consumed nothing."""
         ...
 
 

@@ -1,4 +1,7 @@
-"""The stressor that keeps CPUs busy for a percentage of the time, with stress-ng if it is installed."""
+"""The stressor that keeps CPUs busy for a percentage of the time, with stress-ng if it is installed.
+
+A *stressor* is the code that consumes a resource for a fault.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,11 @@ class CpuStressor(SubprocessStressor):
         return super().work()
 
     def effect(self) -> dict[str, int]:
-        """Return the requested and the consumed CPU time in milliseconds. `touched` is in seconds."""
+        """Return the counters of CPU time.
+
+        `asked` is the requested time and `reached` is the consumed time, both in milliseconds. `touched` is the
+        consumed time in seconds, rounded up.
+        """
         consumed_ms = process_tree.descendants_cpu_ms()
         return {"asked": self._requested_cpu_ms, "reached": consumed_ms, "touched": (consumed_ms + 999) // 1000}
 

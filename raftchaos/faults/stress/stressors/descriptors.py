@@ -1,4 +1,7 @@
-"""The stressor that uses up the host's file descriptors."""
+"""The stressor that uses up the host's file descriptors.
+
+A *stressor* is the code that consumes a resource for a fault.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,14 @@ class DescriptorStressor:
 
     def start(self) -> None:
         """Raise this process's limit and open the first batch of files."""
-        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         self.work()
         if not self._fds:
             raise StressorError("no file could be opened")
 
     def work(self) -> float:
-        """Open another batch. If the machine has no descriptors to spare, try again later."""
+        """Open another batch if descriptors can be spared, and return the seconds until the next call."""
         batch_size = min(_FILES_PER_STEP, self._count - len(self._fds), headroom.open_file_headroom())
         try:
             for _ in range(batch_size):
@@ -48,5 +51,5 @@ class DescriptorStressor:
             os.close(self._fds.pop())
 
     def effect(self) -> dict[str, int]:
-        """Return the requested and the peak number of open files."""
+        """Return the requested number of open files (`asked`) and the peak number (`reached` and `touched`)."""
         return {"asked": self._count, "reached": self._peak_count, "touched": self._peak_count}

@@ -1,4 +1,7 @@
-"""The stressor that keeps a disk busy with synced writes and uncached reads, with stress-ng if it is installed."""
+"""The stressor that keeps a disk busy with synced writes and uncached reads, with stress-ng if it is installed.
+
+A *stressor* is the code that consumes a resource for a fault.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ _BLOCKS_PER_SYNC: Final = 4
 class DiskIoStressor(SubprocessStressor):
     """A stressor with `workers` processes that write, sync and read files in the new directory `folder`.
 
-    The undo step removes the directory.
+    The directory is removed when the fault is reverted.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -35,7 +38,7 @@ class DiskIoStressor(SubprocessStressor):
         )
 
     def effect(self) -> dict[str, int]:
-        """Return the bytes that the processes have read from and written to the disk."""
+        """Return the bytes that the processes have read from and written to the disk. `touched` is their sum."""
         read, written = process_tree.total_disk_bytes()
         return {"read_bytes": read, "written_bytes": written, "touched": read + written}
 

@@ -1,4 +1,8 @@
-"""The stressor that fills a file system with one large file, leaving a reserve free."""
+"""The stressor that fills a file system with one large file, leaving a reserve free.
+
+A *stressor* is the code that consumes a resource for a fault. Its method `work` is called repeatedly, and returns the
+seconds until the next call.
+"""
 
 from __future__ import annotations
 
@@ -18,25 +22,25 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 class DiskSpaceStressor:
     """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
 
-    If `kept` is true, the file shrinks when other processes write, so that `floor` bytes stay free.
+    If `maintains_floor` is true, the file shrinks when other processes write, so that `floor` bytes stay free.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._file = str(parameters["file"])
         self._target_bytes = int(parameters["bytes"])
         self._floor_bytes = int(parameters["floor"])
-        self._maintains_floor = bool(parameters["kept"])
+        self._maintains_floor = bool(parameters["maintains_floor"])
         self._chunk_bytes = _MAX_CHUNK_BYTES
         self._fd = -1
         self._held_bytes = 0
-        self._goal_bytes = 0
+        self._achievable_bytes = 0
         self._peak_bytes = 0
         self._failure_reason = f"{self._floor_bytes} bytes must stay free"
 
     def start(self) -> None:
         """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-        self._goal_bytes = min(
+        self._achievable_bytes = min(
             self._target_bytes, filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
         )
         while not self._held_bytes and self.work() == 0:
@@ -76,8 +80,8 @@ class DiskSpaceStressor:
             self._fd = -1
 
     def effect(self) -> dict[str, int]:
-        """Return the bytes that could be allocated at the start, and the peak allocation."""
-        return {"asked": self._goal_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
+        """Return the bytes that could be allocated at the start (`asked`), and the peak (`reached` and `touched`)."""
+        return {"asked": self._achievable_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _shrink(self, size: int) -> None:
         os.ftruncate(self._fd, size)

@@ -1,7 +1,8 @@
 """The stressor of `clock_offset`, which runs a command under libfaketime.
 
-Its `touched` counter is the number of processes that see the shifted clock, which are those that get the time from the
-C library. Loading libfaketime is no proof of that, because Go programs may load it and still call the kernel directly.
+A *stressor* is the code that a worker process runs while a fault is active. Its counter `touched` is the number of
+processes that see the shifted clock. A process sees that clock only if it gets the time from the C library. Having
+loaded libfaketime is not enough, because Go programs may load it and still call the kernel directly.
 """
 
 from __future__ import annotations
@@ -53,10 +54,12 @@ def sees_fake_time(pid: int, library: str) -> bool:
     does. Raises `OSError` if the process is gone.
     """
     lines = Path(f"/proc/{pid}/maps").read_text(errors="replace").splitlines()
+    # The sixth field is the path of the mapped file.
     files = {line.split(None, 5)[5] for line in lines if line.count(" ") > 4 and "/" in line}
     if library not in files:
         return False
-    if int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[_CHILD_PAGE_FAULTS_FIELD]):
+    fields_after_name = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    if int(fields_after_name[_CHILD_PAGE_FAULTS_FIELD]):
         return True
     return any(
         _references_clock_symbol(file) for file in sorted(files) if not Path(file).name.startswith(_LIBC_FILE_PREFIXES)
@@ -65,7 +68,7 @@ def sees_fake_time(pid: int, library: str) -> bool:
 
 @functools.cache
 def _references_clock_symbol(path: str) -> bool:
-    """Return whether an ELF file contains the name of a clock function, as every caller of one does."""
+    """Return whether an ELF file contains the name of a clock function. Every file that calls one has its name."""
     try:
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return data[:4] == b"\x7fELF" and any(data.find(name) >= 0 for name in _CLOCK_SYMBOLS)
@@ -109,7 +112,7 @@ class FaketimeStressor:
         return _SCAN_INTERVAL_SECONDS
 
     def stop(self) -> None:
-        """Terminate the command. The undo step kills whatever does not exit in time."""
+        """Terminate the command. Processes that do not exit in time are killed when the fault is reverted."""
         self._scan_processes()
         if self._process is None or self._process.poll() is not None:
             return

@@ -1,4 +1,8 @@
-"""The stressor that holds memory, and releases it as soon as the host runs low."""
+"""The stressor that holds memory, and releases it as soon as the host runs low.
+
+A *stressor* is the code that consumes a resource for a fault. Its method `work` is called repeatedly, and returns the
+seconds until the next call.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.1
 class MemoryStressor:
     """A stressor that allocates `bytes` of memory in chunks, as long as `floor` bytes remain available.
 
-    `asked` is the goal that the effect counters report. It does not influence the allocation.
+    The parameter `asked` is only reported back by `effect`, as the goal. It does not influence the allocation.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -39,14 +43,14 @@ class MemoryStressor:
             raise StressorError(f"no memory can be allocated: {self._floor_bytes} bytes must stay available")
 
     def work(self) -> float:
-        """Allocate or release one chunk. A chunk takes at most half of the headroom, as others need memory too."""
+        """Allocate or release one chunk. A chunk takes at most half of the spare memory, to leave some for others."""
         spare_bytes = headroom.available_memory() - self._floor_bytes
-        missing = self._target_bytes - self._held_bytes
+        missing_bytes = self._target_bytes - self._held_bytes
         if spare_bytes < 0 and self._chunks:
             self._release_chunk()
             return 0.0
-        size = min(_MAX_CHUNK_BYTES, missing, spare_bytes // 2)
-        if size >= min(MIN_CHUNK_BYTES, missing) > 0:
+        size = min(_MAX_CHUNK_BYTES, missing_bytes, spare_bytes // 2)
+        if size >= min(MIN_CHUNK_BYTES, missing_bytes) > 0:
             self._allocate_chunk(size)
             return 0.0
         return _POLL_INTERVAL_SECONDS
@@ -57,7 +61,7 @@ class MemoryStressor:
             self._release_chunk()
 
     def effect(self) -> dict[str, int]:
-        """Return the goal and the peak amount of memory, in bytes."""
+        """Return the goal (`asked`) and the peak amount of memory (`reached` and `touched`), in bytes."""
         return {"asked": self._goal_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _allocate_chunk(self, size: int) -> None:

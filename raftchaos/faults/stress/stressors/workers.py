@@ -1,6 +1,7 @@
-"""The subprocesses that generate load for a stressor: either stress-ng or forks of the worker process.
+"""The subprocesses that do a stressor's work: either stress-ng or forks of the worker process.
 
-The kernel kills them when the worker exits, for whatever reason.
+A *stressor* is the code that consumes a resource for a fault, and the *worker* is the process that runs it. The kernel
+kills the subprocesses when the worker exits, for whatever reason.
 """
 
 from __future__ import annotations
@@ -54,7 +55,8 @@ class ForkedProcesses:
         """Raise `StressorError` if a process has exited."""
         for pid in list(self._pids):
             with contextlib.suppress(ChildProcessError):
-                if os.waitpid(pid, os.WNOHANG)[0]:
+                exited_pid, _ = os.waitpid(pid, os.WNOHANG)
+                if exited_pid:
                     self._pids.remove(pid)
                     raise StressorError(f"the stressor's process {pid} has exited")
 
@@ -110,7 +112,7 @@ class SubprocessStressor:
             workers.add(task)
 
     def work(self) -> float:
-        """Check the subprocesses. Raises `StressorError` if one has exited."""
+        """Return the seconds until the next call. Raises `StressorError` if a subprocess has exited."""
         if self._subprocesses is not None:
             self._subprocesses.check()
         return _CHECK_INTERVAL_SECONDS

@@ -126,11 +126,11 @@ async def test_the_network_of_each_pod_is_a_target(
 
 
 async def test_what_is_not_there_is_refused(hosts: TwoHosts, make: FaultFactory) -> None:
-    with pytest.raises(NotFound, match="no network interface eth9; there are: lo, wire"):
+    with pytest.raises(NotFound, match="no network interface eth9; available interfaces: lo, wire"):
         make("partition", hosts=SERVER_IPV4, interface="eth9").resolve()
     with pytest.raises(NotFound, match="found no network namespace /run/netns/nowhere"):
         make("partition", hosts=SERVER_IPV4, namespace={"name": "nowhere"}).resolve()
-    with pytest.raises(NotFound, match="cannot be looked up"):
+    with pytest.raises(NotFound, match="cannot be resolved"):
         make("partition", hosts="nowhere.invalid").resolve()
 
 

@@ -192,7 +192,7 @@ async def test_the_run_says_which_connections_escape(world: World) -> None:
 
 
 async def test_without_the_init_container_connections_have_faults_unread(world: World) -> None:
-    with pytest.raises(Refused, match=f"shop/web trusts no certificate of raftchaos for {OTHER}"):
+    with pytest.raises(Refused, match=f"shop/web does not trust a raftchaos certificate for {OTHER}"):
         world.fault("http_error", OTHER).resolve()
     await world.fault("latency", OTHER, latencyMs=100).inject()
     began = time.monotonic()
@@ -250,7 +250,7 @@ async def test_the_proxy_verifies_the_service_and_serves_no_stranger(world: Worl
 async def test_a_link_in_the_volume_leads_to_no_key_of_the_node(world: World, linked: str, tmp_path: Path) -> None:
     (world.volume / linked).rename(tmp_path / "of-the-node")
     (world.volume / linked).symlink_to(tmp_path / "of-the-node")
-    with pytest.raises(Refused, match="trusts no certificate"):
+    with pytest.raises(Refused, match="does not trust a raftchaos certificate"):
         world.fault("http_error").resolve()
 
 

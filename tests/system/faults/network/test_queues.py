@@ -77,7 +77,7 @@ async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, m
     def chosen(**wanted: Any) -> list[str]:
         return [target.rpartition(",")[2] for target in make("network_bandwidth", **wanted).resolve()]
 
-    with pytest.raises(UsageError, match="no route says"):
+    with pytest.raises(UsageError, match="none could be determined from the routing table"):
         chosen(ports=PORT)
     hosts.run("ip", "link", "add", "far", "type", "veth", "peer", "name", "away")
     hosts.run("ip", "link", "set", "far", "up")

@@ -78,13 +78,13 @@ async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProc
 def test_only_commands_that_the_operator_allows_run(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
     wanted = {"command": ["true"], "commandLine": stage.pattern}
-    with pytest.raises(Refused, match="runs no commands of experiments"):
+    with pytest.raises(Refused, match="cannot run an experiment's commands"):
         FaultDriver("process_restart", wanted, tmp_path).resolve()
-    with pytest.raises(Refused, match=r"the command true is not run: .*No such file"):
+    with pytest.raises(Refused, match=r"refusing to run the command true: .*No such file"):
         FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
     command_of(tmp_path, "true", "")
     (tmp_path / "true").chmod(0o777)
-    with pytest.raises(Refused, match=r"the command true is not run: .*can be changed by other users"):
+    with pytest.raises(Refused, match=r"refusing to run the command true: .*can be changed by other users"):
         FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
 
 

@@ -123,6 +123,6 @@ async def test_what_stands_already_is_refused(stage: TargetProcesses, tmp_path: 
     child = stage.start()
     child.send_signal(signal.SIGSTOP)
     await until(lambda: process_state(child) == "T")
-    with pytest.raises(Refused, match="is paused already"):
+    with pytest.raises(Refused, match="is already paused"):
         FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path).resolve()
     assert process_state(child) == "T"

@@ -54,7 +54,7 @@ async def test_part_of_a_disk_is_filled(small_disk: Path, make: StressorFaultFac
     size = os.statvfs(small_disk).f_blocks * os.statvfs(small_disk).f_frsize
     await until(lambda: free_bytes(small_disk) < size * 0.52)
     assert free_bytes(small_disk) > size * 0.48
-    with pytest.raises(Refused, match="filled to 40 % already"):
+    with pytest.raises(Refused, match="already at least 40 % full"):
         make("disk_fill", path=str(small_disk), percent=40).resolve()
 
 

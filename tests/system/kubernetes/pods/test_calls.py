@@ -77,7 +77,7 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
         return json.dumps(shop.peer("POST", "/api/v1/tasks/preview", said))
 
     try:
-        refusal = f"trusts no certificate of raftchaos for {HOST}"
+        refusal = f"does not trust a raftchaos certificate for {HOST}"
         wait_until(lambda: refusal in preview(), 60, "a pod without the init container is refused", 0.5)
         pods.kubectl("-n", NAMESPACE, "patch", "deployment", "checkout", "--patch", json.dumps(patch_of_the_guide()))
         wait_until(lambda: list(shop.served("checkout").values()) == [True], 120, "it reaches the provider", 0.5)
