@@ -17,13 +17,13 @@ spec:
       scenario: latency           # a fault type: `raftchaos fault types` lists them
       durationSeconds: 30
       parameters:
-        # proxy: payments         # a proxy of the nodes, or a list; without it all proxies of the targets
+        # proxy: payments         # a proxy's name, or a list; if omitted, all proxies of the targets
         latencyMs: 300
         jitterMs: 50
     - name: failing payments
       scenario: http_error
       durationSeconds: 30
-      delayBeforeSeconds: 10      # time to settle after the step before
+      delayBeforeSeconds: 10      # time to settle after the previous step
       continueOnFailure: true     # continue even if a node is lost
       parameters:
         statusCodes: [500, 503]

@@ -7,7 +7,7 @@ spec:
   description: Do clients cope when any two nodes misbehave?
   coordinationMode: peerToPeer
   targetNodes:
-    count: 2                      # how many nodes take each step; 1 unless given
+    count: 2                      # how many nodes run each step; default 1
     onNoTargets: skip             # no active node: end the task instead of failing it
   steps:
     - name: slow answers

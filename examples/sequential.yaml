@@ -1,4 +1,4 @@
-# One node at a time, in the order of their names, runs all steps: never two nodes under faults at once.
+# The nodes take turns in the order of their names. Each runs all steps, so only one node has faults at a time.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:

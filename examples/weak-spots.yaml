@@ -4,7 +4,7 @@ kind: ChaosOrchestration
 metadata:
   name: weak-spots
 spec:
-  description: What is the least that breaks the shop?
+  description: What is the smallest set of faults that breaks the shop?
   steadyState:
     - name: customers are served
       type: traffic

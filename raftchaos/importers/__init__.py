@@ -2,8 +2,8 @@
 
 A *source document* is a YAML or JSON document of another tool. A *translator* is a function that consumes its fields
 and returns raftchaos documents. No field is dropped silently: a field that is not translated exactly gets a *remark*
-with its file and line, which marks it as *lost* (not carried over), *decided* (approximated, for the user to check) or
-*ignored* (irrelevant to the experiment). DESIGN.md gives the reasons.
+with its file and line, which marks it as *lost* (not carried over), *approximated* (for the user to check) or *ignored*
+(irrelevant to the experiment). DESIGN.md gives the reasons.
 
 The shared modules are:
 

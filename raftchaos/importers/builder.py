@@ -3,6 +3,9 @@
 Translators add faults with a start time, a duration and a *placement*, which is the set of step fields that select the
 targets, such as `targetPods`. The builder cuts the timeline into steps and validates the result. It removes and reports
 any part that is invalid.
+
+A *probe* is a repeated check of the service's health, and a *hook* is an action before or after the faults. A
+*one-shot* fault, such as killing a process, happens once and has no duration.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ CONCURRENCY_POLICIES: Final = ("Forbid", "Allow", "Replace")
 _ONE_SHOT_STEP_SECONDS: Final = 1.0
 """The duration of a step that contains only one-shot faults, such as killing a process."""
 _DEFAULT_DEADLINE_SECONDS: Final = 3600
-"""The default deadline of an experiment. A longer experiment gets this much time on top of its steps."""
+"""The default deadline of an experiment. If the steps need longer, the deadline is their duration plus this value."""
 _RECOVERY_SECONDS: Final = 60
 """The time that a service has to recover. A probe must take at least one sample within it."""
 _MAX_FAILURE_THRESHOLD: Final = 100
@@ -40,7 +43,7 @@ _MAX_HICCUP_SECONDS: Final = 600
 """The longest outage that a probe may be configured to tolerate."""
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
 _LIST_ITEM_PATH: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
-"""The start of the path of a validation error inside a step, probe or hook, each of which can be removed on its own."""
+"""Matches the path of a validation error inside a step, probe or hook. Each of those can be removed on its own."""
 
 ONE_SHOT_TYPES: Final = [name for name, fault in FAULTS.items() if fault.kind == "oneShot"]
 
@@ -94,14 +97,15 @@ class ExperimentBuilder:
     def take_schedule(self, source: SourceNode, name: str = "schedule") -> None:
         """Consume the cron expression in the field `name` and the related scheduling fields."""
         schedule_text = source.text(name)
-        zone, _, expression = schedule_text.partition(" ") if "TZ=" in schedule_text else ("", "", schedule_text)
+        zone = ""
+        expression = schedule_text
+        if "TZ=" in schedule_text:
+            zone, _, expression = schedule_text.partition(" ")
         if not expression:
             return
         cron_expression, is_exact = normalize_cron(expression)
         if not is_exact:
-            source.report_omission(
-                f"cron cannot express {expression!r}; the schedule was changed to {cron_expression!r}"
-            )
+            source.note_omission(f"cron cannot express {expression!r}; the schedule was changed to {cron_expression!r}")
         deadline = source.number("startingDeadlineSeconds")
         history_limit = source.number("historyLimit")
         schedule: dict[str, Any] = {
@@ -123,26 +127,26 @@ class ExperimentBuilder:
         """
         groups: dict[str, list[TimelineEntry]] = {}
         for entry in self.timeline:
-            group_key = entry.placement.get(
-                "targetNodes", "targetPods" in entry.placement or "targetServices" in entry.placement
-            )
+            # Entries are grouped by their node selection. Those without one are grouped by whether they target pods.
+            targets_pods = "targetPods" in entry.placement or "targetServices" in entry.placement
+            group_key = entry.placement.get("targetNodes", targets_pods)
             groups.setdefault(json.dumps(group_key, sort_keys=True), []).append(entry)
         candidates = [
             self._build_document(source, entries, number) for number, entries in enumerate(groups.values(), 1)
         ]
         documents = [document for document in candidates if document]
-        # The probes are worth keeping, so a placeholder stands in for the fault.
+        # If no fault could be imported, use a placeholder fault, so that the probes are not lost.
         if not documents and self.steady_state:
             plugin = slugify(self.name)
-            source.report_omission(
+            source.note_omission(
                 f"no fault could be imported: write the plug-in {plugin}, or replace that placeholder with a fault"
             )
             entry = TimelineEntry(plugin, (("custom", {"plugin": plugin}),), 0, DEFAULT_DURATION_SECONDS, {})
             documents = [document for document in [self._build_document(source, [entry], 1)] if document]
         elif not documents:
-            source.report_omission("no step could be imported, so there is no experiment")
+            source.note_omission("no step could be imported, so there is no experiment")
         if len(documents) > 1:
-            source.report_decision(
+            source.note_approximation(
                 f"became {len(documents)} experiments, because the faults target different nodes, or both "
                 "nodes and pods"
             )
@@ -211,12 +215,12 @@ def _build_steps(entries: list[TimelineEntry]) -> dict[str, Any]:
     ends = {entry.end for entry in entries if not entry.is_one_shot}
     delay = 0.0
     for start, end in pairwise(sorted({0.0, timeline_end, *ends, *(entry.start for entry in entries)})):
-        active = [
+        active_entries = [
             entry
             for entry in entries
             if entry.start == start or (entry.start < start < entry.end and not entry.is_one_shot)
         ]
-        if any(entry.placement != active[0].placement for entry in active):
+        if any(entry.placement != active_entries[0].placement for entry in active_entries):
             parallel_steps = [
                 _build_step(
                     [entry], _ONE_SHOT_STEP_SECONDS if entry.is_one_shot else entry.end - entry.start, entry.start
@@ -224,11 +228,15 @@ def _build_steps(entries: list[TimelineEntry]) -> dict[str, Any]:
                 for entry in entries
             ]
             return {"stepsInParallel": True, "steps": _assign_unique_names(parallel_steps)}
-        if active:
-            steps.append(_build_step(active, _ONE_SHOT_STEP_SECONDS if _all_one_shot(active) else end - start, delay))
+        if active_entries:
+            steps.append(
+                _build_step(
+                    active_entries, _ONE_SHOT_STEP_SECONDS if _all_one_shot(active_entries) else end - start, delay
+                )
+            )
             delay = 0.0
-        if _all_one_shot(active):  # This also holds for a gap without faults.
-            delay += max(0.0, end - start - (_ONE_SHOT_STEP_SECONDS if active else 0))
+        if _all_one_shot(active_entries):  # This also holds for a gap without faults.
+            delay += max(0.0, end - start - (_ONE_SHOT_STEP_SECONDS if active_entries else 0))
     return {"steps": _assign_unique_names(steps)}
 
 
@@ -263,7 +271,7 @@ def _clamp_probe_settings(
         if "chaos" in probe.get("during", ["chaos"]):
             max_threshold = min(max_threshold, 1 + int(duration_seconds / probe.get("intervalSeconds", 1)))
         if probe.get("intervalSeconds", 1) > _RECOVERY_SECONDS:
-            source.report_decision(
+            source.note_approximation(
                 f"{probe['name']!r} runs every {_RECOVERY_SECONDS} s, which is more often than in the original"
             )
             probe["intervalSeconds"] = _RECOVERY_SECONDS
@@ -335,8 +343,9 @@ def _build_step(entries: list[TimelineEntry], seconds: float, delay_seconds: flo
     faults = [fault for entry in entries for fault in entry.faults]
     step: dict[str, Any] = {"name": ", ".join(dict.fromkeys(entry.name for entry in entries))}
     if len(faults) == 1:
-        step["scenario"] = faults[0][0]
-        step["parameters"] = faults[0][1]
+        [(type_, parameters)] = faults
+        step["scenario"] = type_
+        step["parameters"] = parameters
     else:
         step["faults"] = [{"type": type_, "parameters": parameters} for type_, parameters in faults]
     step["durationSeconds"] = tidy_number(seconds)
@@ -378,12 +387,14 @@ def _remove_invalid_parts(document: dict[str, Any], source: SourceNode) -> dict[
             match = _LIST_ITEM_PATH.match(problem["path"])
             message = problem["message"]
             if match:
-                item = spec[match[1]].pop(int(match[2]))
+                list_name, index = match.groups()
+                item = spec[list_name].pop(int(index))
                 field_path = problem["path"][match.end() + 1 :]
-                name = str(item.get("name", match[1]))
-                source.report_omission(f"{name!r}: {field_path}{': ' if field_path else ''}{message}", name)
+                name = str(item.get("name", list_name))
+                location = f"{field_path}: " if field_path else ""
+                source.note_omission(f"{name!r}: {location}{message}", name)
             else:
-                source.report_omission(f"{problem['path']}: {message}")
+                source.note_omission(f"{problem['path']}: {message}")
                 if not problem["path"].startswith("spec.schedule"):
                     return None
                 del spec["schedule"]

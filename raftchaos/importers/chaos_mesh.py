@@ -2,6 +2,9 @@
 
 A chaos resource is translated into faults, a duration, and a placement, which is the set of step fields that select the
 pods or machines.
+
+Reading a field of a `SourceNode` *consumes* it. A field that cannot be carried over is reported to the user as *lost*.
+A StatusCheck becomes a *probe*, which is a repeated check of a service's health.
 """
 
 from __future__ import annotations
@@ -85,7 +88,7 @@ def add_resource(
     if not duration:
         duration = DEFAULT_DURATION_SECONDS
         if not all(type_ in ONE_SHOT_TYPES for type_, _ in faults):
-            spec.report_decision(
+            spec.note_approximation(
                 f"lasts until it is deleted in Chaos Mesh; the imported fault lasts {DEFAULT_DURATION_SECONDS:g} s"
             )
     experiment.add_faults(name, faults, start, duration, placement)
@@ -120,9 +123,9 @@ def translate_spec(
 
 
 def sub_minute_interval(scheduler: object, name: str) -> float:
-    """Return the seconds of a schedule such as `@every 15s`, which is too frequent for cron.
+    """Return the interval, in seconds, of a schedule such as `@every 15s`, which is too frequent for cron.
 
-    Return 0 if the field `name` holds no interval, or an interval of a minute or more.
+    Return 0 if the field `name` of `scheduler` holds no interval, or an interval of a minute or more.
     """
     schedule_text = scheduler.get(name) if isinstance(scheduler, Mapping) else None
     interval = (
@@ -142,7 +145,7 @@ def translate_network_chaos(spec: SourceNode, namespace: str) -> list[Translated
     )
     faults = _translate_network_action(spec)
     if affects_incoming and any(type_ == "network_delay" for type_, _ in faults):
-        spec.report_omission("network_delay affects packets that leave a pod, not those that arrive")
+        spec.note_omission("network_delay affects packets that leave a pod, not those that arrive")
     return [(type_, {**endpoint, **parameters}) for endpoint in endpoints for type_, parameters in faults]
 
 
@@ -207,7 +210,9 @@ def _translate_pod_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     if action == "pod-kill":
         return [("pod_kill", {"graceSeconds": spec.number("gracePeriod") or 0})]
     spec.expect_value("gracePeriod", 0, otherwise="only pod-kill has a grace period, as in Chaos Mesh")
-    return [("pod_failure" if action == "pod-failure" else "process_kill", {})] if action else []
+    if not action:
+        return []
+    return [("pod_failure" if action == "pod-failure" else "process_kill", {})]
 
 
 def _translate_stress_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
@@ -227,13 +232,13 @@ def _translate_stress_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
 
 
 def _translate_stress_ng(spec: SourceNode, arguments: str) -> list[TranslatedFault]:
-    faults, untranslated = translate_stressors(arguments)
+    faults, untranslated_arguments = translate_stressors(arguments)
     if not faults:
-        spec.report_omission(
+        spec.note_omission(
             f"{arguments!r} has no equivalent; the nearest are cpu_load, memory_pressure and disk_io_load"
         )
-    elif untranslated:
-        spec.report_omission(f"the stress-ng arguments {' '.join(untranslated)[:80]!r} are not carried over")
+    elif untranslated_arguments:
+        spec.note_omission(f"the stress-ng arguments {' '.join(untranslated_arguments)[:80]!r} are not carried over")
     return faults
 
 
@@ -248,13 +253,15 @@ def _translate_http_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     match = {name: value for name, value in match.items() if value and value != "*"}
     if match or headers:
         common_parameters["match"] = {**match, **({"header": headers} if headers else {})}
-    if percent := spec.number("percent", "percentage"):  # Chaos Mesh has no such field, but authors expect one.
+    if percent := spec.number("percent", "percentage"):  # Chaos Mesh has no such field, but documents often contain it.
         common_parameters["probability"] = percent / 100
     faults: list[TranslatedFault] = []
     if spec.flag("abort"):
         faults.append(("http_abort", common_parameters))
         if direction == "upstream":
-            spec.report_decision("the service gets the request, and the connection breaks during its response", "abort")
+            spec.note_approximation(
+                "the service gets the request, and the connection breaks during its response", "abort"
+            )
     if delay := spec.seconds("delay"):
         faults.append(
             ("latency", {**common_parameters, "latencyMs": tidy_number(1000 * delay), "direction": direction})
@@ -289,18 +296,20 @@ def _translate_http_rewrite(
         changes["statusCode"] = code
     if "headers" in rewrite:
         if rewrite.path[-1] == "patch":
-            rewrite.report_decision("existing headers of the same name are replaced rather than appended to", "headers")
+            rewrite.note_approximation(
+                "existing headers of the same name are replaced rather than appended to", "headers"
+            )
         changes["setHeaders"] = _take_headers(rewrite)
     if isinstance(rewrite.peek("body"), dict):
         patch = rewrite.child("body")
         patch.expect_value("type", "JSON", otherwise="only JSON patches are supported")
         body = patch.take("value")
-        patch.report_omission("the whole body is replaced, not merged with the original body")
+        patch.note_omission("the whole body is replaced, not merged with the original body")
     elif isinstance(body := rewrite.take("body"), str):
         try:
             body = base64.b64decode(body, validate=True).decode()
         except ValueError:  # This covers both invalid base64 and invalid UTF-8.
-            rewrite.report_omission("the body is not base64-encoded text; it was copied unchanged")
+            rewrite.note_omission("the body is not base64-encoded text; it was copied unchanged")
     if body is not None:
         changes["body"] = body
     return [("http_modify", {**common_parameters, **changes, "direction": direction})] if changes else []
@@ -324,12 +333,12 @@ def _translate_dns_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     action = spec.choice("action", ("error", "random", "static"))
     patterns = spec.texts("patterns", "domainNamePatterns") or ["*"]
     if action != "error" or "*" not in patterns:
-        spec.report_omission(
+        spec.note_omission(
             "wrong addresses and errors for single names have no equivalent; "
             "the nearest is dns_failure, which makes every lookup fail"
         )
         return []
-    spec.report_decision("lookups fail because the name server is unreachable, not with SERVFAIL", "action")
+    spec.note_approximation("lookups fail because the name server is unreachable, not with SERVFAIL", "action")
     return [("dns_failure", {"mode": "refused"})]
 
 
@@ -351,7 +360,7 @@ def report_standalone_status_check(source: SourceNode) -> list[dict[str, Any]]:
     """Report the probe that a standalone StatusCheck would become. It has no faults, so it yields no document."""
     name, _ = take_name_and_namespace(source, "status-check")
     if probe := translate_status_check(source.child("spec"), name):
-        source.report_omission(
+        source.note_omission(
             f"a check is not an experiment; add this probe to an experiment's `steadyState`: {json.dumps(probe)}"
         )
     return []

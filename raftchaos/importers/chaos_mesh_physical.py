@@ -1,7 +1,7 @@
 """The translator for Chaos Mesh's PhysicalMachineChaos, whose machines correspond to raftchaos nodes.
 
 The translators for pods also use this module's helpers for rates, stressors and packet correlation. A *placement* is
-the set of step fields that select the targets, here `targetNodes`.
+the set of step fields that select the targets, here `targetNodes`. Reading a field of a `SourceNode` *consumes* it.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedF
     settings = spec.child(action)
     if action not in _ACTION_TRANSLATORS:
         family = action.partition("-")[0]
-        nearest = _ALTERNATIVES.get(action) or _ALTERNATIVES.get(family, "partition, which cuts a machine off")
-        settings.report_lost(f"{action} has no equivalent; the nearest is {nearest}")
+        alternative = _ALTERNATIVES.get(action) or _ALTERNATIVES.get(family, "partition, which cuts a machine off")
+        settings.report_lost(f"{action} has no equivalent; the nearest is {alternative}")
         return [], placement
     settings.ignore(IgnoredField.CHAOS_MESH_INTERNALS)
     return _ACTION_TRANSLATORS[action](settings), placement
@@ -35,6 +35,7 @@ def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedF
 def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
     selector = spec.child("selector")
     selector.report_approximated("nodes have no namespaces", "namespaces")
+    # An empty quantity means one target for pods, but all targets for nodes.
     quantity = take_quantity(spec, "all") or {"count": 1}
     quantity = {} if quantity == {"percent": 100} else quantity
     nodes: dict[str, Any] = dict(quantity)
@@ -49,7 +50,7 @@ def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
         nodes["selector"] = {name: str(value) for name, value in labels.items()}
     if addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
         nodes = {**quantity, "names": addresses}
-        spec.report_omission(f"nodes are selected by name, not by address: check the names {', '.join(addresses)}")
+        spec.note_omission(f"nodes are selected by name, not by address: check the names {', '.join(addresses)}")
     return {"targetNodes": nodes} if nodes else {}
 
 
@@ -69,12 +70,14 @@ def take_rate(limit: SourceNode) -> float:
     if str(limit.peek("rate")).lower().endswith("bit"):
         return max(1.0, parse_tc_rate(limit.text("rate")))
     bytes_per_second = limit.size("rate") or 0
-    limit.report_decision(f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate")
+    limit.note_approximation(
+        f"`bps` means bytes per second in Chaos Mesh: {bytes_per_second:,} bytes per second", "rate"
+    )
     return tidy_number(max(1.0, bytes_per_second / 1000))
 
 
 def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
-    """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the limit."""
+    """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the memory limit."""
     memory.ignore(IgnoredField.MEMORY_WORKERS)
     if "size" in memory and not str(memory.peek("size")).endswith("%"):
         return {"bytes": memory.size("size") or 0}
@@ -147,7 +150,7 @@ def _translate_process(settings: SourceNode) -> list[TranslatedFault]:
     if signal_number is not None and int(signal_number) in set(signal.Signals):
         parameters["signal"] = signal.Signals(int(signal_number)).name
     elif signal_number is not None:
-        settings.report_omission(f"there is no signal {signal_number:g}; SIGKILL is used instead")
+        settings.note_omission(f"there is no signal {signal_number:g}; SIGKILL is used instead")
     settings.report_lost(
         "processes are not started again; the nearest is process_restart with a `command`", "recoverCmd"
     )
@@ -168,7 +171,7 @@ def _take_directory(settings: SourceNode) -> str:
     path = settings.text("path", default="/tmp")
     directory = path.rpartition("/")[0] or path
     if directory != path:
-        settings.report_decision(f"raftchaos creates its own file in {directory}", "path")
+        settings.note_approximation(f"raftchaos creates its own file in {directory}", "path")
     return directory
 
 

@@ -2,6 +2,9 @@
 
 A workflow is a tree of templates that run in series or in parallel. The translator walks the tree and places each
 template's faults on the experiment's timeline. All times are in seconds since the start of the workflow.
+
+A StatusCheck becomes a *probe*, which is a repeated check of the service's health. Together, the probes form the
+experiment's *steady state*.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_seconds
 
 _MAX_TEMPLATE_DEPTH: Final = 8
-_MAX_TEMPLATE_VISITS: Final = 2000  # Templates can refer to each other many times, so depth alone is no bound.
+_MAX_TEMPLATE_VISITS: Final = 2000  # A depth limit is not enough, since templates can be reused many times.
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
@@ -50,7 +53,7 @@ def _add_workflow(experiment: ExperimentBuilder, spec: SourceNode, namespace: st
     workflow.visit(spec.text("entry"), 0.0, None, 0)
     workflow.assign_probe_phases()
     for name, template in templates.items():
-        if "name" in template:  # Visiting a template consumes its name.
+        if "name" in template:  # Visiting a template removes its `name` field, so this one was never visited.
             template.report_lost(f"the template {name} is never run, so it was not imported")
 
 
@@ -79,14 +82,14 @@ class _WorkflowWalker:
         """Add a template at `start`, limited to `max_seconds` if given, and return the time at which it ends."""
         self._visit_count += 1
         if name not in self._templates:
-            self._spec.report_omission(f"there is no template {name!r}")
+            self._spec.note_omission(f"there is no template {name!r}")
             return start
         if (
             depth > _MAX_TEMPLATE_DEPTH
             or self._visit_count > _MAX_TEMPLATE_VISITS
             or len(self._experiment.timeline) > limits.MAX_STEPS
         ):
-            self._spec.report_omission(f"the workflow is too long or too deep; it was cut off at {name!r}")
+            self._spec.note_omission(f"the workflow is too long or too deep; it was cut off at {name!r}")
             return start
         template = self._templates[name].fresh_copy()
         template.take("name")  # The name was used to look up the template.
@@ -103,7 +106,7 @@ class _WorkflowWalker:
             end = start
             for child in template.texts("children", "tasks"):
                 if max_seconds is not None and end >= start + max_seconds:
-                    template.report_decision(
+                    template.note_approximation(
                         f"the deadline passes before {child!r} begins, so it would not run in Chaos Mesh either"
                     )
                     break
@@ -123,7 +126,7 @@ class _WorkflowWalker:
             interval = parse_seconds(schedule_text) or DEFAULT_DURATION_SECONDS
             chaos_spec = schedule_spec.child(_field_name_for_kind(kind))
             if not schedule_text.startswith("@every"):
-                schedule_spec.report_omission(
+                schedule_spec.note_omission(
                     f"a step cannot follow the schedule {schedule_text!r}; the fault repeats every "
                     f"{DEFAULT_DURATION_SECONDS:g} s"
                 )
@@ -165,14 +168,16 @@ class _WorkflowWalker:
             return 0
         for earlier_probe in self._experiment.steady_state:
             if earlier_probe["parameters"] == probe["parameters"] and earlier_probe["expect"] != probe["expect"]:
-                template.report_omission(
+                template.note_omission(
                     f"{name!r} expects a different response than {earlier_probe['name']!r}: move it to a "
                     "separate experiment"
                 )
                 return 0
         self._status_checks.append((template, probe, start))
         self._experiment.steady_state.append(probe)
-        return 0 if "during" in probe else max_seconds or 0
+        if "during" in probe:  # A check that runs only once takes no time on the timeline.
+            return 0
+        return max_seconds or 0
 
     def assign_probe_phases(self) -> None:
         """Set the phases in which each probe runs. Call this after all faults are on the timeline."""
@@ -184,6 +189,6 @@ class _WorkflowWalker:
                 probe["during"] = ["after"]
             elif start > first_start:
                 probe["during"] = ["chaos"]
-                template.report_omission(
+                template.note_omission(
                     f"{probe['name']!r} runs during all faults, not only at its place in the workflow"
                 )

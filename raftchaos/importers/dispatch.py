@@ -1,4 +1,4 @@
-"""The entry point of the importers, which recognizes the tool behind each document and runs its translator."""
+"""The entry point of the importers: it detects which tool each document was written for, and runs that translator."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def import_text(text: str, file: str) -> ImportResult:
     Raises:
         InvalidDocument: The text cannot be parsed, or contains no document in a supported format.
     """
-    imported = ImportResult()
-    sources = parse_source_documents(text, file, imported.remarks)
+    import_result = ImportResult()
+    sources = parse_source_documents(text, file, import_result.remarks)
     translators = [(source, _select_translator(source)) for source in sources]
     if not any(translate for _, translate in translators):
         for source in sources:
@@ -74,11 +74,11 @@ def import_text(text: str, file: str) -> ImportResult:
         elif translate is None:
             source.report_lost(f"{source.text('kind') or 'this document'} is not an experiment")
         else:
-            imported.documents += translate(source)
+            import_result.documents += translate(source)
         source.take("kind")  # The kind was used to select the translator.
         source.ignore(IgnoredField.RESOURCE)
         source.finish()
-    return imported
+    return import_result
 
 
 def _unsupported_tool(source: SourceNode) -> str | None:

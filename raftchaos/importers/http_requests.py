@@ -1,4 +1,7 @@
-"""HTTP requests and sets of status codes, translated for hooks and probes."""
+"""Translation of other tools' HTTP requests and expected status codes, for use in hooks and probes.
+
+A *hook* is an action before or after the faults, and a *probe* is a repeated check of a service's health.
+"""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Final
 
 ALL_REMAINING: Final = "*"
-"""A wildcard for every field that has not been consumed."""
+"""A wildcard for every field that the translator has not read yet."""
 
 
 class IgnoredField(Enum):

@@ -3,9 +3,11 @@
 A step of an orchestration either names a scenario and gives its parameters, or contains the chaos configuration of a
 mock server. Such a configuration describes what the server does to requests, and becomes proxy faults.
 
-Orchestrations of mockforge.io use camelCase as Kubernetes resources and snake_case as files; both are accepted.
+Field names are in camelCase if the orchestration is a Kubernetes resource, and in snake_case if it is a plain file.
+Both are accepted.
 
 `translate` is the entry point. A *placement* is the set of step fields that select the targets, such as `targetPods`.
+Reading a field of a `SourceNode` *consumes* it.
 """
 
 from __future__ import annotations
@@ -84,8 +86,13 @@ def translate_server_config(config: SourceNode) -> list[TranslatedFault]:
 
 def _translate_latency_section(section: SourceNode) -> list[TranslatedFault]:
     bounds = [bound for text in section.texts("random_delay_range_ms") if (bound := parse_number(text)) is not None]
-    low, high = bounds if len(bounds) == 2 else [section.number("fixed_delay_ms") or 0] * 2
-    jitter = (high - low) / 2 or low * (section.number("jitter_percent") or 0) / 100
+    if len(bounds) == 2:
+        low, high = bounds
+    else:
+        low = high = section.number("fixed_delay_ms") or 0
+    jitter = (high - low) / 2
+    if not jitter:
+        jitter = low * (section.number("jitter_percent") or 0) / 100
     section.report_approximated("overridden by the delay range", "jitter_percent", "fixed_delay_ms")
     parameters = {"latencyMs": tidy_number((low + high) / 2), "jitterMs": tidy_number(jitter)}
     return [("latency", {**parameters, **_probability_parameter(section, "probability", 1)})]
@@ -121,7 +128,7 @@ def _translate_rate_limit_section(section: SourceNode) -> list[TranslatedFault]:
     per_client = section.flag("per_ip")
     per_route = section.flag("per_endpoint")
     if per_client and per_route:
-        section.report_omission("the limit applies per client only, not per endpoint")
+        section.note_omission("the limit applies per client only, not per endpoint")
     if per_client:
         scope = "clientAddress"
     elif per_route:
@@ -135,7 +142,7 @@ def _translate_traffic_shaping_section(section: SourceNode) -> list[TranslatedFa
     faults: list[TranslatedFault] = []
     if loss_percent := section.number("packet_loss_percent"):
         faults.append(("http_abort", {"probability": loss_percent / 100}))
-        section.report_decision(
+        section.note_approximation(
             "a proxy cannot drop packets, so this share of the requests is aborted instead", "packet_loss_percent"
         )
     if bytes_per_second := section.number("bandwidth_limit_bps"):
@@ -165,7 +172,9 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
     name, namespace = take_name_and_namespace(source, "")
     spec = source.child("spec") if "spec" in source else source
     _substitute_variables(spec)
-    title = "" if name and "description" in spec and "type" not in spec else spec.text("name")
+    # The title serves as a fallback for the name and the description, and as the name of a standalone scenario's step.
+    needs_title = not name or "description" not in spec or "type" in spec
+    title = spec.text("name") if needs_title else ""
     experiment = ExperimentBuilder(name or title or "orchestration", spec.text("description") or title)
     spec.ignore(IgnoredField.HISTORY, IgnoredField.DESCRIPTION, IgnoredField.LABEL)
     if "type" in spec:
@@ -250,7 +259,7 @@ class _PlacementResolver:
         labels = parse_labels(service.take("selector"))
         namespace = service.text("namespace")
         service.take("name")  # The name was used to look up the service.
-        service.report_decision(f"each step targets one pod of {name}; set `percent: 100` to target all")
+        service.note_approximation(f"each step targets one pod of {name}; set `percent: 100` to target all")
         optional_fields = {**({"selector": labels} if labels else {}), **quantity}
         return {"name": name, "namespace": namespace or self._namespace, **optional_fields}
 
@@ -267,13 +276,13 @@ def _add_step(experiment: ExperimentBuilder, step: SourceNode, start: float, pla
         r"[^a-z]", "", str(inline_scenario.peek("name") if inline_scenario else step.text("scenario")).lower()
     )
     parameters = step.child("parameters")
-    quantity = {"count": int(count)} if (count := parameters.number("killCount", "kill_count")) and count > 1 else {}
+    kill_count = parameters.number("killCount", "kill_count")
+    quantity = {"count": int(kill_count)} if kill_count and kill_count > 1 else {}
     placement = placements.resolve(parameters, quantity)
-    config = (
-        inline_scenario.child("config" if "config" in inline_scenario else "chaos_config")
-        if inline_scenario
-        else step.child("config")
-    )
+    if inline_scenario:
+        config = inline_scenario.child("config" if "config" in inline_scenario else "chaos_config")
+    else:
+        config = step.child("config")
     if not config.remaining_names and not parameters.remaining_names and scenario_key in BUILTIN_SCENARIO_CONFIGS:
         step.put("config", BUILTIN_SCENARIO_CONFIGS[scenario_key])
         config = step.child("config")
@@ -286,11 +295,12 @@ def _add_step(experiment: ExperimentBuilder, step: SourceNode, start: float, pla
     else:
         step.report_lost(f"the scenario {scenario!r} is unknown; `raftchaos fault types` lists the available faults")
         return start + duration
-    if faults and faults[0][0] in _POD_ONLY_FAULTS and not placement:
-        step.report_omission("no pods are named: set their labels in `targetPods`")
+    first_type, first_parameters = faults[0] if faults else ("", {})
+    if first_type in _POD_ONLY_FAULTS and not placement:
+        step.note_omission("no pods are named: set their labels in `targetPods`")
         placement = pod_placement(step, "", "")
-    elif faults and faults[0][0] in _FAULTS_WITH_HOSTS and not placement and "hosts" not in faults[0][1]:
-        step.report_omission(
+    elif first_type in _FAULTS_WITH_HOSTS and not placement and "hosts" not in first_parameters:
+        step.note_omission(
             "the step names neither pods nor hosts: set `hosts`, or every connection of the nodes is affected"
         )
         faults = [(type_, {**fault_parameters, "hosts": _PLACEHOLDER_HOST}) for type_, fault_parameters in faults]
@@ -335,7 +345,7 @@ def _translate_network_scenario(source: SourceNode) -> list[TranslatedFault]:
     names = source.texts("hosts", "targetHosts")
     for label in parse_labels(source.take("targetSelector")).values():
         names.append(label)
-        source.report_omission(f"the remote end must be a host name: check that {label} is the service of these pods")
+        source.note_omission(f"the remote end must be a host name: check that {label} is the service of these pods")
     remote_hosts = hosts_parameter(names)
     if action == "partition":
         return [("partition", {**remote_hosts, "direction": take_direction(source)})]

@@ -1,7 +1,8 @@
 """Translation of Kubernetes metadata and pod selectors into the step fields that select targets.
 
 A *placement* is a mapping of such fields, for example `{"targetPods": ...}`. A *quantity* says how many of the matching
-pods are affected: `{"count": n}`, `{"percent": p}`, or an empty mapping for one pod.
+pods are affected: `{"count": n}`, `{"percent": p}`, or an empty mapping for one pod. Reading a field of a `SourceNode`
+*consumes* it.
 """
 
 from __future__ import annotations
@@ -56,9 +57,7 @@ def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str
             first, *others = fields[name]
             fields[name] = first
             if others:
-                source.report_omission(
-                    f"only pods with {name}={first} are targeted; add a separate step for {others[0]}"
-                )
+                source.note_omission(f"only pods with {name}={first} are targeted; add a separate step for {others[0]}")
     return {"targetPods": target_pods}
 
 
@@ -102,21 +101,24 @@ def take_chaos_mesh_placement(spec: SourceNode, namespace: str) -> dict[str, Any
             selector.report_approximated("the pods are listed by name, so this selector has no effect", unused_field)
         placement = _placement_by_name(selector, names_by_namespace, quantity)
     else:
-        placement = _placement_by_labels(selector, namespace, quantity, complete=not field_selectors.remaining_names)
+        placement = _placement_by_labels(selector, namespace, quantity, is_complete=not field_selectors.remaining_names)
     if names := spec.texts("containerNames"):
         placement["targetPods"]["container"] = names[0]
         if names[1:]:
-            spec.report_omission(f"only the container {names[0]} is targeted, not {', '.join(names[1:])}")
+            spec.note_omission(f"only the container {names[0]} is targeted, not {', '.join(names[1:])}")
     return placement
 
 
 def _placement_by_name(
-    selector: SourceNode, by_name: Mapping[str, object], quantity: Mapping[str, int]
+    selector: SourceNode, names_by_namespace: Mapping[str, object], quantity: Mapping[str, int]
 ) -> dict[str, Any]:
     """Return the placement for pods that are listed by namespace and name. Only the first namespace is used."""
-    (namespace, names), *others = by_name.items()
-    if others:
-        selector.report_omission(f"only the pods of {namespace} are targeted; add a separate step for {others[0][0]}")
+    namespace, *other_namespaces = names_by_namespace
+    names = names_by_namespace[namespace]
+    if other_namespaces:
+        selector.note_omission(
+            f"only the pods of {namespace} are targeted; add a separate step for {other_namespaces[0]}"
+        )
     pod_names = [str(name) for name in (names if isinstance(names, list) else [names])]
     if quantity == {"percent": 100} or len(pod_names) == 1:
         quantity = {}
@@ -126,12 +128,12 @@ def _placement_by_name(
 
 
 def _placement_by_labels(
-    selector: SourceNode, namespace: str, quantity: Mapping[str, int], *, complete: bool
+    selector: SourceNode, namespace: str, quantity: Mapping[str, int], *, is_complete: bool
 ) -> dict[str, Any]:
     """Return the placement for pods that are selected by pod labels and node labels.
 
     Args:
-        complete: False if the source document has further criteria that could not be translated.
+        is_complete: False if the source document has further criteria that could not be translated.
     """
     namespaces = selector.texts("namespaces", "namespace") or [namespace]
     node_labels = parse_labels(selector.mapping("nodeSelectors"))
@@ -139,15 +141,15 @@ def _placement_by_labels(
     if node_names:
         node_labels[_HOSTNAME_LABEL] = node_names[0]
     if node_names[1:]:
-        selector.report_omission(
+        selector.note_omission(
             f"only the pods on {node_names[0]} are targeted; add a separate step for {node_names[1]}"
         )
-    labels, labels_complete = _take_labels(selector)
+    labels, labels_are_complete = _take_labels(selector)
     placement = pod_placement(selector, labels, namespaces, **quantity)
-    if not labels and complete and labels_complete:
+    if not labels and is_complete and labels_are_complete:
         del placement["targetPods"]["selector"]  # As in Chaos Mesh, this selects every pod of the namespace.
     elif not labels:
-        selector.report_omission("no labels are left to select pods by: set them in `targetPods`")
+        selector.note_omission("no labels are left to select pods by: set them in `targetPods`")
     if node_labels:
         placement["targetPods"]["nodeSelector"] = node_labels
     return placement
@@ -161,14 +163,17 @@ def take_quantity(spec: SourceNode, default_mode: str) -> dict[str, int]:
         return {"percent": 100} if mode == "all" else {}
     count = int(spec.number("value") or 1)
     if mode == "random-max-percent":
-        spec.report_decision(f"always targets {count} %, not a random share of up to {count} %", "mode")
+        spec.note_approximation(f"always targets {count} %, not a random share of up to {count} %", "mode")
     return {"count": count} if mode == "fixed" else percent_quantity(spec, count, "value")
 
 
 def percent_quantity(source: SourceNode, percent: float, name: str) -> dict[str, int]:
-    """Return the quantity for a percentage of pods or nodes, with a remark on the field `name` about rounding."""
+    """Return the quantity for a percentage of pods or nodes, and report that its rounding differs.
+
+    The report is located at the field `name`.
+    """
     if percent < 100:
-        source.report_decision(
+        source.note_approximation(
             f"{percent:g} % is rounded down in Chaos Mesh but up in raftchaos, which may add one target", name
         )
     return {"percent": int(percent)}
@@ -178,29 +183,30 @@ def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
     """Consume a selector's labels. Return the labels, and whether they capture all of the selector's criteria."""
     label_selectors = selector.take("labelSelectors")
     labels = parse_labels(label_selectors)
-    complete = bool(labels or not label_selectors)
+    is_complete = bool(labels or not label_selectors)
     for rule in selector.children("expressionSelectors"):
         values = rule.texts("values")
         if (operator := rule.text("operator")) == "In" and values:
             labels[rule.text("key")] = values if values[1:] else values[0]
         else:
             rule.report_lost(f"the operator {operator} is not supported; without this rule, more pods are selected")
-            complete = False
+            is_complete = False
     selector.expect_value("podPhaseSelectors", ["Running"], otherwise="only running pods are selected")
     if "annotationSelectors" in selector:
         selector.report_lost(
             "pods are selected by labels and names only, so more pods may match", "annotationSelectors"
         )
-        complete = False
+        is_complete = False
     for name in [name for name in selector.remaining_names if isinstance(selector.peek(name), str)]:
         labels[name] = selector.text(name)  # Authors often indent labels one level too little.
-    return labels, complete
+    return labels, is_complete
 
 
 def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str, Any]) -> list[TranslatedFault]:
     """Move the `port` parameter of HTTP faults into `placement`, and return the faults without that parameter."""
     if faults:
-        placement["targetPods"]["port"] = faults[0][1]["port"]
+        _, first_parameters = faults[0]
+        placement["targetPods"]["port"] = first_parameters["port"]
     return [
         (type_, {name: value for name, value in parameters.items() if name != "port"}) for type_, parameters in faults
     ]
@@ -209,7 +215,7 @@ def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str
 def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, Any]]:
     """Return the `hosts` and `ports` parameters of a network fault, with one mapping per port.
 
-    The hosts are the external targets, and the guessed service names of the target pods.
+    The hosts are the external targets, plus service names that are guessed from the labels of the target pods.
     """
     hosts_by_port: dict[int, list[str]] = {}
     for host, port in map(split_host_port, spec.texts("externalTargets")):
@@ -224,13 +230,13 @@ def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, An
         if label_values:
             names = [f"{label_values[0]}.{target_namespace}" for target_namespace in namespaces]
             host_names += names
-            selector.report_omission(
+            selector.note_omission(
                 f"the remote end must be a host name: check that {', '.join(names)} is the service of these pods"
             )
         else:
             if not host_names:
                 host_names.append("set-the-hosts.invalid")
-            selector.report_omission("the host names of these pods are unknown: set `hosts`")
+            selector.note_omission("the host names of these pods are unknown: set `hosts`")
     return [
         {**hosts_parameter(host_names), **({"ports": port} if port else {})}
         for port, host_names in hosts_by_port.items()

@@ -1,8 +1,8 @@
 """Parsing of other tools' YAML and JSON documents, with tracking of which fields a translator has consumed.
 
-A translator reads a document through `SourceNode`, which removes each field as it is read. Every field that remains at
-the end is reported as *lost* (not carried over), with its line number, so even a field that raftchaos does not know is
-never dropped silently. Such a report is a *remark*. See DESIGN.md.
+A translator reads a document through `SourceNode`, which *consumes* (removes) each field as it is read. Every field
+that remains at the end is reported as *lost* (not carried over), with its line number, so even a field that raftchaos
+does not know is never dropped silently. Such a report is a *remark*. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class DocumentContext:
             stack += reversed([((*path, key), child) for key, child in _child_nodes(node)])
         return ()
 
-    def report_decided(self, path: Path, text: str) -> None:
+    def report_approximated(self, path: Path, text: str) -> None:
         """Record that the value at `path` was approximated, so that the user can check the result."""
         self.remarks.approximated.setdefault(self._make_remark(path, text))
 
@@ -191,7 +191,7 @@ class SourceNode:
         )
 
     def expect_value(self, name: str, *values: object, otherwise: str) -> None:
-        """Consume a field silently if it has one of `values`, which match the fixed behavior of raftchaos.
+        """Consume a field silently if it has one of `values`, which describe what raftchaos does anyway.
 
         Any other value is reported as lost, with the message `otherwise`.
         """
@@ -245,11 +245,11 @@ class SourceNode:
         self._consume_and_report(self._context.report_lost, text, names)
 
     def report_approximated(self, text: str, *names: str) -> None:
-        """Consume fields like `report_lost`, but only ask the user to check them.
+        """Consume fields as `report_lost` does, but report them as approximated, for the user to check.
 
         This is for fields that have a close equivalent, or that have no effect in the other tool either.
         """
-        self._consume_and_report(self._context.report_decided, text, names)
+        self._consume_and_report(self._context.report_approximated, text, names)
 
     def _consume_and_report(self, report: Callable[[Path, str], None], text: str, names: tuple[str, ...]) -> None:
         for name in [name for name in names if name in self]:
@@ -260,18 +260,19 @@ class SourceNode:
             self._children.clear()
             report(self.path, text)
 
-    def report_omission(self, text: str, about: str = "") -> None:
+    def note_omission(self, text: str, about: str = "") -> None:
         """Report that some aspect of this node could not be carried over, without consuming a field.
 
         Args:
             about: The `name` of a mapping anywhere in the document. If there is such a mapping, the remark gets its
                 location instead of this node's.
         """
-        self._context.report_lost((about and self._context.find_by_name(about)) or self.path, text)
+        named_path = self._context.find_by_name(about) if about else ()
+        self._context.report_lost(named_path or self.path, text)
 
-    def report_decision(self, text: str, *names: str) -> None:
+    def note_approximation(self, text: str, *names: str) -> None:
         """Report an approximation for the user to check, located at the first of `names`. No field is consumed."""
-        self._context.report_decided((*self.path, *names[:1]), text)
+        self._context.report_approximated((*self.path, *names[:1]), text)
 
     def ignore(self, *rules: IgnoredField) -> None:
         """Consume the fields that `rules` name, and record them as ignored."""

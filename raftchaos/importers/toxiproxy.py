@@ -17,7 +17,7 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_number
 
 _TOXIC_ONLY_PARAMETERS: Final = ("order", "data")
-"""Parameters that toxics have but the faults of an experiment do not. Those faults apply in list order."""
+"""Parameters that only toxics have. An experiment needs no `order`, because its faults apply in list order."""
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
@@ -26,11 +26,12 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
     If there are no faults, return the proxies as a section of a peer's configuration file instead.
     """
     source.ignore(IgnoredField.TOXIPROXY)
-    by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
+    # The proxies are a list under `proxies`, a top-level list (stored under the empty key), or a mapping by name.
+    proxies_by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
     proxy_nodes = (
         source.children("proxies")
         or source.children("")
-        or [_take_named_proxy(by_name, name) for name in by_name.remaining_names]
+        or [_take_named_proxy(proxies_by_name, name) for name in proxies_by_name.remaining_names]
     )
     proxies = []
     faults = []
@@ -44,15 +45,15 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
             faults += translate_toxic(toxic, name)
         proxies.append(settings)
     if not faults:
-        source.report_decision(
+        source.note_approximation(
             "these are proxies, not experiments: put them in a peer's config file (`raftchaos peer --config`)"
         )
         return [{"proxies": proxies}]
     for proxy, settings in zip(proxy_nodes, proxies, strict=True):
-        proxy.report_decision(
+        proxy.note_approximation(
             "create this proxy on the nodes: `raftchaos proxy add {name} {listen} {upstream}`".format(**settings)
         )
-    source.report_decision(f"toxics last until they are removed; these faults last {DEFAULT_DURATION_SECONDS:g} s")
+    source.note_approximation(f"toxics last until they are removed; these faults last {DEFAULT_DURATION_SECONDS:g} s")
     experiment = ExperimentBuilder("toxics")
     experiment.add_faults("toxics", faults, 0, DEFAULT_DURATION_SECONDS, {})
     return experiment.build(source)
@@ -65,7 +66,7 @@ def _take_named_proxy(proxies: SourceNode, name: str) -> SourceNode:
 
 
 def disabled_proxy_faults(proxy: str) -> list[TranslatedFault]:
-    """Return the faults that imitate a disabled toxiproxy proxy."""
+    """Return the faults that imitate a proxy that is disabled in toxiproxy."""
     return [
         ("connection_refused", {"proxy": proxy}),
         *((fault.type, {"proxy": proxy, **fault.parameters}) for fault in DISABLING_FAULTS[1:]),
@@ -108,6 +109,8 @@ def faults_for_toxic_body(body: Mapping[str, Any], proxy: str) -> list[Translate
 def is_configuration(source: SourceNode) -> bool:
     """Return whether the document is a list of toxiproxy proxies, or a mapping from names to proxies."""
     proxies = source.peek("") or source.peek("proxies")
-    by_name = proxies if isinstance(proxies, dict) else {name: source.peek(name) for name in source.remaining_names}
-    candidates = proxies if isinstance(proxies, list) else list(by_name.values())
+    proxies_by_name = (
+        proxies if isinstance(proxies, dict) else {name: source.peek(name) for name in source.remaining_names}
+    )
+    candidates = proxies if isinstance(proxies, list) else list(proxies_by_name.values())
     return bool(candidates) and all(isinstance(candidate, dict) and "upstream" in candidate for candidate in candidates)

@@ -56,8 +56,8 @@ def parse_seconds(value: object) -> float | None:
 def normalize_cron(line: str) -> tuple[str, bool]:
     """Convert a schedule such as `@every 10m` or `@daily` to a five-field cron expression.
 
-    Return the expression and whether it is exact. Other intervals are rounded up to the next interval that cron can
-    express, and are capped at a month.
+    Return the expression and whether it is exact. An interval that cron cannot express is rounded up to the next one
+    that it can, but to at most a month.
     """
     line = line.strip()
     if not line.startswith("@every"):

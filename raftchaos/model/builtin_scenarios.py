@@ -1,4 +1,7 @@
-"""The built-in scenarios. A ChaosScenario with the same name in a user's file takes precedence."""
+"""The built-in scenarios: named groups of faults that a step of an experiment can refer to.
+
+A ChaosScenario with the same name in a user's file takes precedence.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ def _scenario(*faults: tuple[str, dict[str, Any]]) -> tuple[ResolvedFault, ...]:
 def _slow_network(
     downstream_rate: float, upstream_rate: float, *other_faults: tuple[str, dict[str, Any]]
 ) -> tuple[ResolvedFault, ...]:
-    """Return bandwidth limits in kB/s (1000 bytes), followed by other faults. All connections share the limits."""
+    """Return a bandwidth fault for each direction, followed by `other_faults`.
+
+    The rates are in kilobytes (1000 bytes) per second, and all connections share them.
+    """
     rates = {"downstream": downstream_rate, "upstream": upstream_rate}
     bandwidth_faults: list[tuple[str, dict[str, Any]]] = [
         ("bandwidth", {"kilobytesPerSecond": rate, "sharedBy": "proxy", "direction": direction})

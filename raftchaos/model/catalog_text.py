@@ -19,10 +19,10 @@ PAGE_HEADER: Final = """# The faults
 This page is generated from the catalogue (`make pages`); do not edit it.
 `raftchaos fault types` shows the same list, and whether a machine meets each fault's requirements.
 
-A *continuous* fault lasts as long as its step. It has a lease and is reverted whatever happens to its peer. A *oneShot*
-fault happens once and has nothing to revert; it is never retried, even when it is unknown whether it happened. It
-lasts until its target, or the target's replacement, is serving again, but no longer than its step. After sending
-SIGTERM or SIGINT, raftchaos waits for the process to exit.
+A *continuous* fault lasts as long as its step. It is reverted even if its peer crashes or loses contact with the
+cluster. A *oneShot* fault happens once and has nothing to revert. It is never retried, even if the outcome of the first
+attempt is unknown. It lasts until its target, or the target's replacement, is serving again, but no longer than its
+step. After sending SIGTERM or SIGINT, raftchaos waits for the process to exit.
 
 """
 
@@ -43,7 +43,7 @@ _SKIPPED_PROTOCOLS: Final = {
     "skipped_postgresql": "PostgreSQL's protocol",
     "skipped_not_http": "non-HTTP traffic",
 }
-"""Maps each counter of connections that an HTTP fault had to skip to the protocol of those connections."""
+"""The counters of connections that an HTTP fault had to skip, each with the protocol of those connections."""
 
 _UNAFFECTED_REASONS: Final = {
     "unmatched": "not matched",
@@ -51,7 +51,7 @@ _UNAFFECTED_REASONS: Final = {
     "passed": "let through",
     "unchanged": "in a form that parsers interpret differently",
 }
-"""Maps each counter of traffic that a fault saw but did not affect to a phrase that says why."""
+"""The counters of traffic that a fault saw but did not affect, each with a phrase that says why."""
 
 _UNPARSED_REQUEST_CAUSES: Final = {
     "unfollowed_size": "a message with an ambiguous length",
@@ -59,7 +59,7 @@ _UNPARSED_REQUEST_CAUSES: Final = {
     "unfollowed_long": "a header section that is too long",
     "unfollowed_other": "bytes that are not HTTP",
 }
-"""Maps each counter of HTTP requests that were relayed unparsed to the input that had stopped the parser."""
+"""The counters of HTTP requests that were relayed without parsing, each with the input that stopped the parser."""
 
 
 _UNREADABLE_CONNECTION_CAUSES: Final = {
@@ -68,7 +68,7 @@ _UNREADABLE_CONNECTION_CAUSES: Final = {
     "unread_pinned": "whose client refused the certificate of the proxy",
     "unread_other": "with bytes that the proxy does not understand",
 }
-"""Maps each counter of connections that a protocol fault could not read to the cause.
+"""The counters of connections that a protocol fault could not read, each with the cause.
 
 The clients of these connections may have sent requests that the fault should have rejected. Subscriber connections,
 which only receive, are counted separately as `unread_subscribed`.
@@ -113,8 +113,8 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
     for counter, protocol in _SKIPPED_PROTOCOLS.items():
         if fault is not None and effect.get(counter):
             return explain_protocol_mismatch(protocol, fault.type, target_text)
-    if missed := describe_missed_traffic(effect):
-        return missed
+    if missed_traffic := describe_missed_traffic(effect):
+        return missed_traffic
     if effect.get("ignored"):
         return f"{target_text} ignores the signal, or does not accept it"
     unaffected = [
@@ -128,16 +128,14 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
             return f"no request on which {fault.type} acts went through {target_text} ({traffic})"
         return f"{fault.type} changed none of the traffic through {target_text} ({traffic})"
     activity = "under the fault" if fault is None else fault.activity_phrase
-    traffic_noun = {"http": "request", "tcp": "traffic"}.get("" if fault is None else str(fault.protocol))
-    return (
-        f"no {traffic_noun} reached {target_text} {activity}"
-        if traffic_noun
-        else f"nothing was touched at {target_text} {activity}"
-    )
+    if fault is not None and fault.protocol:
+        traffic_noun = "request" if fault.protocol == "http" else "traffic"
+        return f"no {traffic_noun} reached {target_text} {activity}"
+    return f"nothing was touched at {target_text} {activity}"
 
 
 def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
-    """Return the subset of an effect's counters that count connections which the fault could not read."""
+    """Return only the counters of unreadable connections from an effect."""
     return {counter: effect[counter] for counter in _UNREADABLE_CONNECTION_CAUSES if effect.get(counter)}
 
 
@@ -160,12 +158,13 @@ def describe_missed_traffic(effect: Mapping[str, int]) -> str:
     Traffic is missed if its connection is unreadable, rejects the proxy's certificate or predates the fault, or if the
     proxy can no longer parse its messages.
     """
-    if unreadable := describe_unreadable_connections(effect):
-        return f"the fault {unreadable}"
-    if refused := effect.get("distrusted"):
-        return f"clients refused the certificate of the proxy {_count_noun(refused, 'time')}"
-    if escaped := effect.get("escaped"):
-        return f"calls may have escaped the fault on {_count_noun(escaped, 'connection')} that the pod had before"
+    if unreadable_phrase := describe_unreadable_connections(effect):
+        return f"the fault {unreadable_phrase}"
+    if refusal_count := effect.get("distrusted"):
+        return f"clients refused the certificate of the proxy {_count_noun(refusal_count, 'time')}"
+    if old_connection_count := effect.get("escaped"):
+        connections = _count_noun(old_connection_count, "connection")
+        return f"calls may have escaped the fault on {connections} that the pod had opened before the fault began"
     causes = [(effect[counter], cause) for counter, cause in _UNPARSED_REQUEST_CAUSES.items() if effect.get(counter)]
     phrases = [f"{_count_noun(count, 'request')} after {cause}" for count, cause in causes]
     if kafka_count := effect.get("unfollowed_kafka"):

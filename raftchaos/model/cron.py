@@ -31,7 +31,10 @@ CRON_MACROS: Final = {
 """The macros that cron and Kubernetes accept, and the cron lines that they stand for."""
 
 _CRON_FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
-"""The number of values of each cron field. A larger step would silently mean once per cycle of the field."""
+"""The number of values of each cron field.
+
+A step such as `*/90` that exceeds this number is rejected, because cron would silently fire once per cycle instead.
+"""
 _WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WINDOW: Final = re.compile(r"(?:(\w{3})(?:-(\w{3}))? )?(\d{1,2}):([0-5]\d)-(\d{1,2}):([0-5]\d)")
 _WINDOW_LOOKAHEAD_DAYS: Final = 8  # Every window opens within this many days.
@@ -54,32 +57,31 @@ def next_due_ms(timing: ScheduleTiming, after_ms: int, name: str) -> int:
     zone = ZoneInfo(timing.time_zone)
     if timing.cron:
         times_ms = map(_to_epoch_ms, _cron_times(timing.cron, datetime.fromtimestamp(after_ms / 1000, zone)))
-        # In a repeated hour, only the first pass counts.
+        # In a repeated hour, only the first occurrence counts.
         due_ms = next((time_ms for time_ms in times_ms if time_ms > after_ms), 0)
         if not due_ms:
             raise ValueError(f"the cron line {timing.cron!r} is never due")
         return due_ms
     if not timing.mean_seconds:
-        raise ValueError(
-            "the schedule has no cron line, time or mean interval"
-        )  # A mean of zero would make it due all the time.
+        # With a mean interval of zero, the schedule would be due all the time.
+        raise ValueError("the schedule has no cron line, time or mean interval")
     gap_random, window_random = _uniform_pair(f"{name}/{after_ms}")
     gap_seconds = max(-math.log(1 - gap_random) * timing.mean_seconds, _SHORTEST_GAP_SECONDS)
     candidate = datetime.fromtimestamp(after_ms / 1000 + gap_seconds, zone)
     if not timing.window:
         return _to_epoch_ms(candidate)
     window_start, window_end = next(
-        interval for interval in _window_intervals(timing.window, candidate) if interval[1] > candidate
+        (start, end) for start, end in _window_intervals(timing.window, candidate) if end > candidate
     )
-    return _to_epoch_ms(
-        candidate if candidate >= window_start else window_start + window_random * (window_end - window_start)
-    )
+    if candidate >= window_start:
+        return _to_epoch_ms(candidate)
+    return _to_epoch_ms(window_start + window_random * (window_end - window_start))
 
 
 def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
     """Return the latest due time between `due_ms` and `now_ms`. Earlier missed times are skipped.
 
-    Only a cron schedule can have missed several times. Other schedules get their next time only after `due_ms` is
+    Only a cron schedule can miss more than one due time. Other schedules get their next time only after `due_ms` is
     handled.
     """
     if not timing.cron:

@@ -1,7 +1,8 @@
 """Plain-language explanations of finished tasks, built from their API views.
 
 The sentence for each single reason comes from `raftchaos.model.reasons.sentences`. This module adds the headings, joins
-the sentences into one line, and spells out the keywords with which runs end, such as `nodeFailed`.
+the sentences into one line, and spells out the keywords with which runs end, such as `nodeFailed`. A *run* is one step
+of a task on one node.
 
 `typical_causes` adds a hint about what usually makes a service fail under a given kind of fault.
 """
@@ -39,7 +40,7 @@ CATEGORY_HEADINGS: Final = {
     ReasonCategory.UNKNOWN: _RUN_REASON_TEXTS[InterruptReason.UNKNOWN],
     ReasonCategory.ASSERTION: "an assertion does not hold",
     ReasonCategory.UNDECIDED: "it is unknown whether an assertion holds",
-    ReasonCategory.NO_EVIDENCE: "",  # Its reasons need no introduction.
+    ReasonCategory.NO_EVIDENCE: "",  # These reasons are clear without a heading.
     ReasonCategory.STEP_FAILED: _RUN_REASON_TEXTS[InterruptReason.STEP_FAILED],
     ReasonCategory.DEADLINE: "deadline",
     ReasonCategory.HOOK: "hook",

@@ -11,7 +11,7 @@ KUBELET_USER_AGENT: Final = "kube-probe/"
 GRPC_HEALTH_PATH: Final = "/grpc.health.v1.Health/Check"
 
 KUBELET_PROBES_SAFETY_NET: Final = "kubeletProbes"
-"""The name of the safety net that exempts the kubelet's requests from proxy faults."""
+"""The name of the safety check that exempts the kubelet's requests from proxy faults."""
 
 
 class KubeletProbe(Record, frozen=True, array_like=True):

@@ -22,7 +22,7 @@ class LoadParameters(SpecModel):
     url: Annotated[
         LoadUrl | None,
         "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed, and a status "
-        "of 400 or above is a failure. With `ledger`, it may also be a Redis, PostgreSQL or Kafka URL.",
+        "of 400 or above is a failure. With a write audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.",
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
@@ -50,8 +50,7 @@ class LoadParameters(SpecModel):
     ledger: Annotated[
         WriteAuditSpec | None,
         "Write audit: each request writes a numbered record, and every confirmed record must still exist after "
-        "the faults. Either `{}` or "
-        "{read, ordered, allow, retries, settleSeconds}.",
+        "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds}.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -61,11 +60,13 @@ class LoadParameters(SpecModel):
         if self.url is None and has_http_fields:
             return FieldConflict("url together with method, headers or body: with `address`, no request is sent")
         if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
-            return FieldConflict("`ledger: {}` together with the url of a store, and no method, headers or body")
+            return FieldConflict("`ledger: {}` and no method, headers or body, because url names a data store")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
         if self.ledger is None:
             return None
         if self.url is None:
             return FieldConflict("url together with ledger: with `address`, no record is written")
-        return self.ledger.validate_for(self.url, " ".join([self.url, self.body or "", *(self.headers or {}).values()]))
+        header_values = (self.headers or {}).values()
+        request_text = " ".join([self.url, self.body or "", *header_values])
+        return self.ledger.validate_for(self.url, request_text)

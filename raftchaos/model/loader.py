@@ -78,8 +78,8 @@ def load_files(
     problems = Problems()
     documents = _load_and_validate(files, overrides, problems)
     if problems.recorded and overrides.environment:
-        # Load again with placeholders for the environment's values. A problem that changes depends on such a value,
-        # so any part of its message may be a secret.
+        # Load again with placeholders for the environment's values. If a problem differs between the two
+        # loads, it depends on one of those values, so any part of its message may reveal a secret.
         problems_with_placeholders = Problems()
         _load_and_validate(
             files,
@@ -87,10 +87,8 @@ def load_files(
             problems_with_placeholders,
         )
         referenced_variables = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
-        description = (
-            "a value from "
-            f"{', '.join(f'${name}' for name in sorted(referenced_variables & overrides.environment.keys()))}"
-        )
+        used_variables = sorted(referenced_variables & overrides.environment.keys())
+        description = "a value from " + ", ".join(f"${name}" for name in used_variables)
         safe_violations = {(problem.path, problem.violation) for problem in problems_with_placeholders.recorded}
         for index, problem in enumerate(problems.recorded):
             if problem not in problems_with_placeholders.recorded:
@@ -119,11 +117,11 @@ def _load_and_validate(
             problems.add(
                 origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
             )
-        checked = (
+        checked_documents = (
             check_structure(apply_overrides(raw_document.data, overrides), raw_document.origin, problems)
             for raw_document in raw_documents
         )
-        documents.extend(document for document in checked if document is not None)
+        documents.extend(document for document in checked_documents if document is not None)
     resolve_documents(documents, problems)
     return documents
 
@@ -189,17 +187,23 @@ def parse_schedule(document: object) -> ScheduleRequest | None:
     """Return the schedule of a document that `parse_submission` has accepted, or None if it runs immediately."""
     if not isinstance(document, Mapping) or "schedule" not in document["spec"]:
         return None
-    checked = check_structure(document, Origin(""), Problems())
-    if checked is None or not isinstance(checked.model, ChaosOrchestration) or checked.model.spec.schedule is None:
+    valid_document = check_structure(document, Origin(""), Problems())
+    if (
+        valid_document is None
+        or not isinstance(valid_document.model, ChaosOrchestration)
+        or valid_document.model.spec.schedule is None
+    ):
         return None
-    return ScheduleRequest(checked.model.spec.schedule, ConcurrencyPolicy(checked.model.spec.concurrency_policy))
+    return ScheduleRequest(
+        valid_document.model.spec.schedule, ConcurrencyPolicy(valid_document.model.spec.concurrency_policy)
+    )
 
 
 def check_scenario(document: object, source: str) -> None:
     """Validate a ChaosScenario that was submitted as data, and raise `InvalidDocument` if it is invalid."""
     problems = Problems()
-    checked = _parse_document(document, Origin(source), problems, (), "ChaosScenario")
-    resolve_documents([] if checked is None else [checked], problems)
+    valid_document = _parse_document(document, Origin(source), problems, (), "ChaosScenario")
+    resolve_documents([] if valid_document is None else [valid_document], problems)
     problems.raise_if_any()
 
 
@@ -234,7 +238,7 @@ def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | No
 
 
 def _is_too_deep(data: object) -> bool:
-    """Return whether data exceeds the nesting limit. This is iterative, because the data could overflow the stack."""
+    """Return whether data exceeds the nesting limit. It iterates, because recursion could overflow the stack."""
     level = [data]
     for _ in range(limits.MAX_DOCUMENT_DEPTH + 1):
         level = [

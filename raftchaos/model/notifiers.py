@@ -5,7 +5,7 @@
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
 With `only: failures`, a receiver is not notified of tasks whose verdict is passed or observed. A Slack URL is itself a
-secret, so it is read from a file, like the key of a webhook. Both files are read at startup.
+secret, so it is read from a file, like a webhook's secret key. Both files are read at startup.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class NotifierSettings:
     url: str
     """The receiver's URL, or "" if it is read from `file`."""
     file: str
-    """The path of the file with the webhook's key or Slack's URL."""
+    """The path of the file with the webhook's secret key or the Slack URL."""
     only_failures: bool = False
     """Whether tasks with the verdict passed or observed are left out."""
 

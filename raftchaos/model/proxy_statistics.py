@@ -26,7 +26,7 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     upstream_errors: int = 0
     """Failed attempts to connect to the service."""
     tls: int = 0
-    """Connections whose client speaks TLS with the service, so that the proxy sees no requests in them."""
+    """Connections that are encrypted with TLS from client to service, so that the proxy cannot see their requests."""
     distrusted: int = 0
     """TLS handshakes that a client aborted because it rejected the proxy's certificate."""
     unread: int = 0

@@ -1,6 +1,7 @@
 """Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
 
-`raftchaos.model.schema.secrets` defines how a field is declared secret.
+`raftchaos.model.schema.secrets` defines how a field is declared secret. An *exploration* is an automatic search for
+faults that break a service. A *load* is a stream of requests that raftchaos itself sends.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[
     """Redact a fault's parameters. If the fault's plug-in is not installed here, all of them are treated as secret."""
     if type_ == EXPLORE:
         return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
-    return (
-        redact_secrets(FAULTS[type_].parameters, parameters) if type_ in FAULTS else dict.fromkeys(parameters, HIDDEN)
-    )
+    if type_ not in FAULTS:
+        return dict.fromkeys(parameters, HIDDEN)
+    return redact_secrets(FAULTS[type_].parameters, parameters)
 
 
 def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
@@ -42,7 +43,8 @@ def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestratio
     loads = (replace(load, parameters=redact_load(load.parameters)) for load in experiment.load)
     steps = tuple(map(_redact_step, experiment.steps))
     variables = dict.fromkeys(experiment.variables, HIDDEN)
-    experiment = replace(experiment, explore=experiment.explore and redact_exploration(experiment.explore))
+    if experiment.explore is not None:
+        experiment = replace(experiment, explore=redact_exploration(experiment.explore))
     return replace(
         experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
     )
@@ -58,7 +60,7 @@ def redact_exploration(exploration: Exploration) -> Exploration:
 
 
 def redact_findings(findings: Findings) -> Findings:
-    """Return the findings of an exploration without the search's internal state."""
+    """Return the findings of an exploration without its internal state (`memory`)."""
     return replace(findings, memory=b"")
 
 

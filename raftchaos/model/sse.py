@@ -34,7 +34,8 @@ def encode(message: ServerSentEvent) -> bytes:
 def heartbeat(last_event_id: str) -> bytes:
     """Return a keep-alive comment that also carries the ID of the latest event.
 
-    Writing it reveals a dead connection. Clients see no event, but resume from this ID if the connection breaks.
+    The server writes it to detect a dead connection. Clients see no event, but resume from this ID if the connection
+    breaks.
     """
     return f": still here\nid: {last_event_id}\n\n".encode()
 

@@ -36,13 +36,13 @@ spec:
       scenario: latency           # a fault type: `raftchaos fault types` lists them
       durationSeconds: 30
       parameters:
-        # proxy: payments         # a proxy of the nodes, or a list; without it all proxies of the targets
+        # proxy: payments         # a proxy's name, or a list; if omitted, all proxies of the targets
         latencyMs: 300
         jitterMs: 50
     - name: failing payments
       scenario: http_error
       durationSeconds: 30
-      delayBeforeSeconds: 10      # time to settle after the step before
+      delayBeforeSeconds: 10      # time to settle after the previous step
       continueOnFailure: true     # continue even if a node is lost
       parameters:
         statusCodes: [500, 503]
@@ -53,7 +53,7 @@ spec:
 """
 
 _SEQUENTIAL: Final = """\
-# One node at a time, in the order of their names, runs all steps: never two nodes under faults at once.
+# The nodes take turns in the order of their names. Each runs all steps, so only one node has faults at a time.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata:
@@ -122,7 +122,7 @@ spec:
   description: Do clients cope when any two nodes misbehave?
   coordinationMode: peerToPeer
   targetNodes:
-    count: 2                      # how many nodes take each step; 1 unless given
+    count: 2                      # how many nodes run each step; default 1
     onNoTargets: skip             # no active node: end the task instead of failing it
   steps:
     - name: slow answers
@@ -170,7 +170,7 @@ kind: ChaosOrchestration
 metadata:
   name: weak-spots
 spec:
-  description: What is the least that breaks the shop?
+  description: What is the smallest set of faults that breaks the shop?
   steadyState:
     - name: customers are served
       type: traffic

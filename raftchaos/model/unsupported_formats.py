@@ -1,6 +1,7 @@
 """Recognition of experiments of other tools that raftchaos can neither run nor import.
 
-Both `validate` and `import` refuse such a file with a pointer to the table of equivalents.
+The commands `raftchaos validate` and `raftchaos import` reject such a file, and refer the user to the table of
+equivalent raftchaos features in docs/migrating.md.
 """
 
 from __future__ import annotations

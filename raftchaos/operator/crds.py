@@ -44,8 +44,8 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
         "names or selector, not both": "!has(self.names) || !has(self.selector) || size(self.selector) == 0",
     },
     "TargetService": _COUNT_OR_PERCENT_RULE,
-    "StrengthSearch": {"from and to that differ": "self.from != self.to"},
-    "Ramp": {"from and to that differ": "self.from != self.to"},
+    "StrengthSearch": {"different values for `from` and `to`": "self.from != self.to"},
+    "Ramp": {"different values for `from` and `to`": "self.from != self.to"},
 }
 """The CEL rules that relate several fields, by model class. Their messages match those of the models."""
 

@@ -556,7 +556,7 @@ spec:
                           exclusiveMinimum: true
                       x-kubernetes-validations:
                       - rule: self.from != self.to
-                        message: from and to that differ
+                        message: different values for `from` and `to`
                     ramp:
                       description: 'Repeats the step with growing strength: {parameter, from, to, steps}.'
                       type: object
@@ -589,7 +589,7 @@ spec:
                           maximum: 24
                       x-kubernetes-validations:
                       - rule: self.from != self.to
-                        message: from and to that differ
+                        message: different values for `from` and `to`
                     when:
                       description: A boolean expression. The step runs only if the expression is true.
                       type: string

@@ -18,7 +18,7 @@ _Role = Annotated[Role, Meta(description="one of viewer, operator, admin")]
 
 
 class LinkBody(ApiRequestBody, frozen=True):
-    """A request to sign in to `raftchaos console` with a link."""
+    """A request to sign in to `raftchaos console` with a sign-in link."""
 
     link: Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH, description="the secret from a sign-in link")]
 
@@ -90,7 +90,7 @@ class IssuedCertificate(ApiResponse, frozen=True):
     """A newly issued certificate."""
 
     certificate: str
-    """The certificate followed by that of its CA, in PEM format."""
+    """The certificate followed by its CA's certificate, in PEM format."""
     authorities: str
     """The certificates of the CAs to trust, in PEM format."""
 
@@ -126,7 +126,7 @@ class JoinTokenView(ApiObject, frozen=True):
     ended: bool
     """Whether the token has expired."""
     used_by: str
-    """The peer that joined with this token, if it was for a single use."""
+    """The peer that joined with this token, if the token is single-use."""
     created_by: str
 
 
@@ -162,7 +162,7 @@ class RotatedAuthority(ApiResponse, frozen=True):
 
 
 class AuditCaller(ApiObject, frozen=True):
-    """The caller that requested a command."""
+    """The user, program or peer that requested a command, which is an entry of the replicated log."""
 
     name: str
     role: str
@@ -182,7 +182,7 @@ class AuditOutcome(ApiObject, frozen=True):
 class AuditGap(ApiObject, frozen=True):
     """A range of log indexes that is missing from the audit trail.
 
-    A gap arises when the peer receives a snapshot instead of the entries, or cannot write to the trail.
+    A gap arises when the peer receives a snapshot instead of those log entries, or cannot write to the trail.
     """
 
     first: int = field(name="from")

@@ -48,7 +48,7 @@ class Anomaly(ApiObject, frozen=True):
     closed_at: float | None = None
     node: str = ""
     nodes: tuple[str, ...] = ()
-    """The affected nodes in order of onset. Only the report of a task has them."""
+    """The affected nodes in order of onset. This field is set only in the report of a task."""
     service: str = ""
     explained_by: tuple[str, ...] = ()
     """The faults that were active where the anomaly occurred."""
@@ -98,7 +98,10 @@ class ChangePoint(ApiObject, frozen=True):
 
     at: float
     before: float
-    """The median of the segment before the change, over the times of day that the shorter segment covers."""
+    """The median of the segment before the change.
+
+    The segments before and after the change are compared only over the times of day that the shorter one covers.
+    """
     after: float
     """The median of the segment after the change, over the same times of day."""
 
@@ -129,6 +132,7 @@ class Trend(ApiObject, frozen=True):
     independent: float
     """The effective sample size: the number of independent values that would carry the same information."""
     sentence: str
+    """The trend in plain words."""
     change_points: tuple[ChangePoint, ...] = ()
 
 
@@ -198,6 +202,7 @@ class Forecast(ApiObject, frozen=True):
     models: str
     """The name of the model, such as `STL(60) + ARIMA(1,0,1)`."""
     expected: tuple[ForecastPoint, ...]
+    """The forecast for each future step."""
     notes: tuple[str, ...] = ()
     """Remarks on the forecast, such as how gaps in the data were handled."""
     failures: dict[str, str] = field(default_factory=dict)
@@ -231,9 +236,12 @@ class Insight(ApiObject, frozen=True):
     crossing_at: float | None = None
     """The median time of the first crossing, among the simulated paths that cross the limit."""
     actual: float | None = None
-    """The observed value, once the prediction is due."""
+    """The observed value, or null until the prediction is due."""
     error_ratio: float | None = None
-    """The absolute error divided by the distance from `predicted` to the bound on the side of the actual value.
+    """The absolute error, relative to the prediction interval.
+
+    The error is divided by the distance from `predicted` to `high` if the actual value is higher than predicted, and to
+    `low` otherwise.
 
     A ratio above 1 means that the actual value fell outside the prediction interval.
     """
@@ -288,7 +296,10 @@ class HealthAnswer(AnalyticsResponse, frozen=True, kw_only=True):
 
 
 class Estimate(ApiObject, frozen=True):
-    """An estimated difference with its 95% confidence interval. The bounds are null if independent data is scarce."""
+    """An estimated difference with its 95% confidence interval.
+
+    The bounds are null if there are too few independent observations.
+    """
 
     value: float
     low: float | None = None
@@ -304,8 +315,9 @@ class Impact(ApiObject, frozen=True):
     """The difference between the metric during the faults and its estimated value without them."""
     method: Literal["controlGroup", "interruptedTimeSeries"]
     sentence: str
+    """The effect in plain words."""
     lasting: Estimate | None = None
-    """The difference between the metric after and before the faults. It is null with a control group."""
+    """The difference between the metric after and before the faults. It is null if `method` is `controlGroup`."""
 
 
 class ImpactAnswer(AnalyticsResponse, frozen=True, kw_only=True):

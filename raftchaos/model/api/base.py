@@ -33,7 +33,10 @@ class MissingNode(ApiObject, frozen=True):
 
 
 class ApiResponse(Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
-    """The body of a response. A response object that is nested in a list omits the fields of this base class."""
+    """The body of a response.
+
+    When a response class is used for the items of a list, the items omit the fields of this base class.
+    """
 
     index: int = 0
     """The Raft index of the state that the response shows."""

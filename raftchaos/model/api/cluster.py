@@ -1,4 +1,8 @@
-"""The API's requests and responses for the cluster, its nodes and its halts."""
+"""The API's requests and responses for the cluster, its nodes and its halts (emergency stops).
+
+A *peer* is a running raftchaos process, and a *node* is a peer as the cluster's registry records it. A *voter* takes
+part in Raft elections, while an *observer* only receives the log.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +69,7 @@ class NoticeCounts(ApiObject, frozen=True):
 
     waiting: int
     dropped: int
-    """The number of notices that were discarded undelivered because the queue was full."""
+    """The number of notifications that were discarded undelivered because the queue was full."""
 
 
 class ClusterStatus(ApiResponse, frozen=True):
@@ -89,14 +93,16 @@ class ClusterStatus(ApiResponse, frozen=True):
     reasons: tuple[str, ...]
     """The reasons why the peer is not ready or not healthy."""
     confirmed_ms: int
-    """The last time at which a majority confirmed that this peer is up to date, or 0 if none has since it started.
+    """The last time at which a majority confirmed that this peer is up to date, or 0 if there is none.
+
+    Only confirmations since the peer started count.
 
     Without a quorum, the peer's information dates from this time.
     """
     halted: bool
     halts: tuple[HaltView, ...]
     unsafe: tuple[str, ...]
-    """The reasons known to this peer why no experiment should start now. It is empty if one may start."""
+    """The reasons why this peer considers it unsafe to start an experiment now; empty if it knows of none."""
     faulty: tuple[str, ...]
     """The names of the nodes on which faults are, or may still be, active."""
     nodes: NodeCounts
@@ -107,7 +113,10 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The faults that are active on this peer."""
     commit_index: int
     last_term: int
-    """The term of the last log entry. The most complete log has the highest term, and then the highest `lastIndex`."""
+    """The term of the last log entry.
+
+    The most complete log is the one with the highest term. If the terms are equal, the higher `lastIndex` decides.
+    """
     last_index: int
     state_hash: str
     """A hash of the replicated state. It is the same on all peers at the same `index`."""
@@ -129,7 +138,7 @@ class NodeView(ApiResponse, frozen=True):
     capabilities: tuple[str, ...]
     proxies: tuple[str, ...]
     called: tuple[str, ...]
-    """The proxies that clients have used recently."""
+    """The names of the proxies that clients have called recently."""
     version: str
     failed_index: int
     """The log index at which the node was last declared failed, or 0 if it never was."""
@@ -143,8 +152,9 @@ class NodeView(ApiResponse, frozen=True):
     voter: bool
     reachable: bool
     behind: int | None
-    """The number of committed entries that the node has not acknowledged. Only the leader knows it."""
+    """The number of committed entries that the node has not acknowledged. Only the leader reports this number."""
     live_runs: tuple[str, ...]
+    """The IDs of the node's runs whose faults may be active. A run is one step of a task on one node."""
 
 
 class Nodes(ApiResponse, frozen=True):
@@ -199,9 +209,9 @@ class JoinAnswer(ApiResponse, frozen=True):
     cluster: str
     """The ID of the cluster."""
     members: dict[str, str]
-    """The Raft addresses by node name: the new peer's own, and those of all voters, to which it must connect."""
+    """The Raft addresses of the new peer and of all voters, by node name. The new peer must connect to the voters."""
     certificate: str = ""
-    """The new peer's certificate followed by that of its CA, in PEM format."""
+    """The new peer's certificate followed by its CA's certificate, in PEM format."""
     authorities: str = ""
     """The certificates of the CAs to trust, in PEM format."""
 

@@ -1,4 +1,8 @@
-"""The API's requests and responses for faults and proxies."""
+"""The API's requests and responses for faults and proxies.
+
+A *run* is one step of a task on one node. The *undo journal* is the file in which a peer records how to revert each of
+its faults.
+"""
 
 from __future__ import annotations
 
@@ -109,7 +113,8 @@ class ProxyBody(ApiRequestBody, frozen=True):
     `auto`, the peer issues one for the host of an `https://` upstream.
 
     The proxy connects to an `https://` upstream with TLS, and verifies its name against the system's CAs or those in
-    the file `ca`. `clientCertificate` is a file with a certificate to present to the upstream, and its key.
+    the file `ca`. `clientCertificate` is a file that contains the certificate to present to the upstream and that
+    certificate's key.
 
     `cluster` is a range of ports for the servers that the upstream announces to its clients. Each of those servers gets
     its own proxy, named NAME-1, NAME-2 and so on.
@@ -173,9 +178,12 @@ class ProxyView(ApiResponse, frozen=True):
     own_certificate: str = ""
     """The certificate that the peer has issued for `auto`, in PEM format."""
     cluster: str = ""
-    """The ports for the servers that the upstream announces, or empty if announced addresses are not rewritten."""
+    """The ports for the servers that the upstream announces, or empty if the proxy does not reroute those servers."""
     part_of: str = ""
-    """The proxy whose `cluster` range contains this proxy's port. `upstream` is empty until a server is assigned."""
+    """The name of the proxy whose `cluster` range contains this proxy's port, if any.
+
+    A proxy in such a range has an empty `upstream` until an announced server is assigned to it.
+    """
     problems: tuple[str, ...] = ()
     """The reasons why clients may be bypassing the proxies of the `cluster` range."""
     of_toxiproxy: bool = False

@@ -1,6 +1,9 @@
 """The report of a task as the API returns it: the faults that were injected and what all nodes observed.
 
 Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`.
+
+A *probe* is a repeated check of the service's health. A *load* is a stream of requests that raftchaos itself sends. A
+*search* tries faults automatically to find *weak spots*, which are minimal sets of faults that break the service.
 """
 
 from __future__ import annotations
@@ -52,13 +55,16 @@ class ReportedProbe(ApiObject, frozen=True):
     asked: int
     """The number of checks. For a traffic probe, the number of requests."""
     bad: int
-    """The number of failed checks. For a traffic probe, the highest count of bad requests among its objectives."""
+    """The number of failed checks.
+
+    A traffic probe counts bad requests separately for each of its objectives, and this is the highest count.
+    """
     unknown: int
     """The number of times that the probe could not be run."""
     detected_ms: int | None
     """The time from the start of the first fault to the first failed check.
 
-    It is null if no check failed. It is also null for traffic probes, because single requests fail all the time.
+    It is null if no check failed. It is also null for traffic probes, because a few requests fail even without a fault.
     """
     states: tuple[ProbeState | None, ...]
     """The state in each interval of `stepMs` from `startMs`, with null where the probe did not run."""
@@ -81,7 +87,7 @@ class TrafficPhase(ApiObject, frozen=True):
 
 
 class ReportedTraffic(ApiObject, frozen=True):
-    """The traffic of the task's loads or, if it has none, of all proxies of the peers.
+    """The traffic of the task's loads. If the task has no load, the traffic through all proxies of all peers.
 
     Each series has one value for each interval of `stepMs` from `startMs`, with null where no peer was observing.
     """
@@ -90,7 +96,10 @@ class ReportedTraffic(ApiObject, frozen=True):
     failed: tuple[int | None, ...]
     """The requests with a status of 500 or above or an incomplete response. A request is counted when it ends."""
     p50: tuple[float | None, ...]
-    """The median latency of the answered requests in milliseconds. It is also null where none was answered."""
+    """The median latency of the answered requests in milliseconds.
+
+    A value is also null if no request was answered in its interval.
+    """
     p95: tuple[float | None, ...]
     p99: tuple[float | None, ...]
     phases: dict[TrafficPeriod, TrafficPhase]
@@ -99,7 +108,9 @@ class ReportedTraffic(ApiObject, frozen=True):
     A running task also has `now`, the most recent seconds that all nodes have reported.
     """
     hung: tuple[int, ...] = ()
-    """The zero-based indexes of the intervals in a stall: 5 s or more in which clients waited and none got a response.
+    """The zero-based indexes of the intervals that belong to a stall.
+
+    A stall is a period of 5 s or more in which clients waited and none got a response.
     """
 
 
@@ -121,7 +132,7 @@ class ReportedWeakSpot(ApiObject, frozen=True):
     effect: str
     """The affected endpoints, and how they are affected."""
     evidence: str
-    """The number of requests that failed with all of the faults, and with each subset that lacks one of them."""
+    """A text that states how many requests failed with all of the faults, and how many with each fault left out."""
 
 
 class NoteKind(StrEnum):
@@ -140,7 +151,7 @@ class NoteKind(StrEnum):
     OPEN = "open"
     """Sets of faults that are not settled yet."""
     NEVER_TOGETHER = "neverTogether"
-    """Sets of faults that no single request encountered."""
+    """Sets of faults that never all occurred in the same request."""
     KNOWN = "known"
     """Weak spots that the experiment lists as known, and that were therefore not tried."""
     OUTLOOK = "outlook"
@@ -161,7 +172,7 @@ class SearchSummary(ApiObject, frozen=True):
     """A human-readable summary of the `findings` of a search for weak spots."""
 
     total: str
-    """The number of weak spots found, with the time and the cost of the search."""
+    """A text that gives the number of weak spots found, the time and the cost of the search."""
     weak_spots: tuple[ReportedWeakSpot, ...]
     warnings: tuple[SearchNote, ...]
     others: tuple[SearchNote, ...]
@@ -171,7 +182,7 @@ class SearchSummary(ApiObject, frozen=True):
     progress: str = ""
     """The progress of the search, or empty once it has ended."""
     without_cell: tuple[tuple[int, ...], ...] = ()
-    """The single faults and pairs that the search must cover, but that have no entry in `findings.cells`."""
+    """The single faults and pairs of faults that the search must cover but that have no result in `findings.cells`."""
 
 
 class TaskReport(ApiResponse, frozen=True, kw_only=True):
@@ -182,7 +193,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     sentence: str
     """The verdict as a sentence."""
     experiment: ResolvedOrchestration | None
-    """The experiment with its seed and all defaults filled in, or null if no node still has it."""
+    """The experiment with its seed and all defaults filled in, or null if it is no longer stored."""
     start_ms: int
     """The start of `traffic` and of the probes' states, one minute before the first fault."""
     step_ms: int

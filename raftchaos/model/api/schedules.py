@@ -1,4 +1,4 @@
-"""The API's requests and responses for schedules and freezes."""
+"""The API's requests and responses for schedules and freezes (periods in which no tasks are accepted)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class FiringView(ApiObject, frozen=True, omit_defaults=True):
     at_ms: int
     task: str = ""
     reason: str = ""
-    """The reason why no task was started, if none was."""
+    """The reason why no task was started, or empty if a task was started."""
     outcome: str = ""
     """The task's verdict, or its status while it is unfinished; empty if the cluster no longer stores the task."""
 

@@ -1,4 +1,9 @@
-"""The API's requests and responses for tasks: validating, previewing, submitting and inspecting them."""
+"""The API's requests and responses for tasks: validating, previewing, submitting and inspecting them.
+
+A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A *probe* is a
+repeated check of the *steady state*, the conditions that a healthy service meets. A *load* is a stream of requests that
+raftchaos itself sends. A *weak spot* is a minimal set of faults that breaks the service.
+"""
 
 from __future__ import annotations
 
@@ -114,8 +119,8 @@ class CancelBody(ApiRequestBody, frozen=True):
 class FaultView(ApiObject, frozen=True, omit_defaults=True):
     """A fault of a step, with all parameters filled in.
 
-    After the task has ended, long texts in the parameters may be truncated, or the parameters omitted; see the task's
-    `shed`.
+    After the task has ended, long texts in the parameters may be truncated, or the parameters omitted. The task's field
+    `shed` lists what was removed.
     """
 
     type: str
@@ -140,6 +145,7 @@ class RunView(ApiObject, frozen=True):
     targets: tuple[str, ...]
     planned_ms: int
     granted_ms: int
+    """The time at which the cluster allowed the node to start the run."""
     active_ms: int
     ended_ms: int
     duration_seconds: float
@@ -221,7 +227,10 @@ class ProbeOutcome(ApiObject, frozen=True):
     under: ProbeCountsUnderFaults = ProbeCountsUnderFaults()
     """The results while faults were active."""
     before: ResponseTimes | None = None
-    """The response times before the first fault, excluding errors that arrived in time; null if there were none."""
+    """The response times before the first fault, or null if none were measured.
+
+    Errors that arrived within the time limit are excluded.
+    """
     faults: ResponseTimes | None = None
     """The response times while faults were active."""
     after: ResponseTimes | None = None
@@ -264,7 +273,10 @@ class ServiceOutcome(ApiObject, frozen=True):
     clients: str
     """A sentence about what clients experienced during the faults, or empty if there were no clients."""
     recovered_ms: int | None
-    """The time from the last fault until the steady state held again; null if it did not, or was not checked."""
+    """The time from the last fault until the steady state held again.
+
+    It is null if the service did not recover, or if recovery was not checked.
+    """
     broken: str
     """The reason why the service did not recover; empty if it recovered, or was not checked."""
     unknown: str
@@ -282,7 +294,7 @@ class BreachPoint(ApiObject, frozen=True):
     """The `index` of the step that the service did not survive."""
     at_ms: int
     after_ms: int
-    """The time for which the faults of that step had been active."""
+    """The time for which the faults of that step had been active when the service broke."""
 
 
 class TaskRow(ApiResponse, frozen=True):
@@ -297,7 +309,7 @@ class TaskRow(ApiResponse, frozen=True):
     """The status with which the task will end. It is already known while the task reverts its faults."""
     verdict: Verdict | None
     reason: str
-    """The category and the reasons in one line. Programs should use `reasonCategory` and `reasons`."""
+    """`reasonCategory` and `reasons` as one line of text. Programs should use those two fields instead."""
     targets: tuple[str, ...]
     """The names of the nodes that the task may affect."""
     max_nodes: int
@@ -351,7 +363,7 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
 
 
 class Tasks(ApiResponse, frozen=True):
-    """A page of tasks: the unfinished ones first, then the others from newest to oldest."""
+    """A page of tasks: the unfinished ones first, then the finished ones from newest to oldest."""
 
     tasks: tuple[TaskRow, ...]
     next: str
@@ -368,7 +380,7 @@ class PlannedRun(ApiObject, frozen=True):
 
 
 class SearchStage(ApiObject, frozen=True):
-    """The place of a step in a bisection, which tries a fault at several strengths."""
+    """One stage of a bisection, which tries a fault at several strengths to find where the service breaks."""
 
     of: str
     """The name of the bisection. Its steps are consecutive, and all have the same value in this field."""
@@ -438,6 +450,9 @@ class PreviewAnswer(ApiResponse, frozen=True):
     load: tuple[PlannedLoad, ...] = ()
     """The loads that would be sent from the acceptance of the task until its end."""
     stages: tuple[tuple[str, ...], ...] = ()
-    """The nodes of each stage of a rollout."""
+    """For a rollout, which extends the faults to more nodes in stages, the nodes of each stage."""
     asked: bool = False
-    """Whether the nodes were asked if they can run the experiment. Only a dry run by an operator asks them."""
+    """Whether the nodes were asked if they can run the experiment.
+
+    They are asked only in a dry run by a caller with the operator role.
+    """

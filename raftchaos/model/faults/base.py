@@ -1,7 +1,10 @@
 """The base classes of all fault parameters, and `FaultType`, the catalog entry that describes a fault.
 
 A *continuous* fault stays active until it is reverted, and may pulse. A *one-shot* fault, such as killing a process,
-cannot be reverted, and may repeat.
+cannot be reverted, and may repeat. To *pulse* is to be switched on and off repeatedly.
+
+A *run* is one step of a task on one node. Before a node injects a continuous fault, it writes an *undo record*, which
+says how to revert the fault, to a file called the *undo journal*.
 """
 
 from __future__ import annotations
@@ -150,7 +153,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     revert_seconds: float
     """The longest time that a revert takes. This plus `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`."""
     activity_phrase: str = "under the fault"
-    """The end of a sentence such as "no request reached proxy payments *while it was slowed*"."""
+    """The phrase that ends a sentence about the fault, as in "no request reached proxy web *while it was slowed*"."""
     example: Mapping[str, Any] = field(default_factory=dict)
     """The smallest useful set of parameters, by their names in documents."""
 

@@ -25,7 +25,10 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
     calls: str | None
     """The parameter `calls`: an external host. The fault affects the calls that pods make to this host."""
     match: dict[str, Any] | None
-    """The matcher for connections or requests. Its fields depend on the fault type, so it can only be compared."""
+    """The matcher for connections or requests.
+
+    Its fields depend on the fault type, so users of this class can compare two matchers but not interpret them.
+    """
     pulse: Pulse | None
     every: Every | None
 
@@ -47,7 +50,10 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 
 
 def _decode_optional(value: object, expected_type: type[T]) -> T | None:
-    """Return None for an absent value or one of another type: a plug-in may use the same name for something else."""
+    """Convert a value to `expected_type`, or return None if it is absent or has another type.
+
+    Another type is not an error, because a plug-in may use the same parameter name for something else.
+    """
     if value is None:
         return None
     try:

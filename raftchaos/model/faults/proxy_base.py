@@ -107,7 +107,10 @@ class Sample(SpecModel):
 
 
 class ConnectionSample(Sample):
-    """A percentage of the clients or connections. A hash keyed with the task's seed makes all nodes select alike."""
+    """A percentage of the clients or connections.
+
+    A hash keyed with the task's seed selects the same ones on every node.
+    """
 
     by: Annotated[
         Literal["clientAddress", "connection"],
@@ -119,7 +122,8 @@ class ConnectionSample(Sample):
 class ProxyParameters(FaultParameters):
     """The parameters of any fault that a proxy injects.
 
-    Here, `probability`, `match` and `sample` select connections. Subclasses redeclare them to select something else.
+    In this class, `probability`, `match` and `sample` select connections. Subclasses redeclare them to select requests
+    or messages instead.
     """
 
     supports_pods = True
@@ -130,8 +134,8 @@ class ProxyParameters(FaultParameters):
     ] = None
     calls: Annotated[
         CalledHost | None,
-        "When targeting pods: the HOST or HOST:PORT whose TLS calls from the pods are affected, such as "
-        "api.stripe.com (the port defaults to 443); if omitted, the pods' incoming calls are affected.",
+        "When targeting pods: an external HOST or HOST:PORT, such as api.stripe.com (the port defaults to 443). The "
+        "fault affects the pods' TLS calls to that host. If omitted, the pods' incoming calls are affected.",
     ] = None
     probability: Annotated[
         Probability, "Share of the connections that are affected, 0 to 1; default 1; 0 affects none."
@@ -145,7 +149,7 @@ class ProxyParameters(FaultParameters):
         "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
         "clients form the control group.",
     ] = None
-    # The toxiproxy API sets this, so that its toxics apply in the order of their creation.
+    # The toxiproxy API sets this, so that its faults apply in the order of their creation.
     order: Annotated[int, INTERNAL] = 0
 
     @property
@@ -156,7 +160,8 @@ class ProxyParameters(FaultParameters):
     def target_proxies(self, available: list[str]) -> list[str]:
         """Return the names of the targeted proxies.
 
-        These are the proxies that `proxy` names, even if they are not in `available`, or else all of `available`.
+        If `proxy` is set, its names are returned even if they are not in `available`. Otherwise, all of `available` is
+        returned.
         """
         return list(available) if self.proxy is None else list(self.proxy)
 

@@ -1,10 +1,11 @@
-"""The declarations of the probe types, which check the steady state of a service.
+"""The declarations of the probe types, which check whether a service is healthy (in its *steady state*).
 
 Each module is named after one probe type and defines three things:
 
 - The *parameters* say what the probe checks, such as a URL.
 - The *expectation* (`expect` in documents) says which results count as good.
-- `PROBE`, a `ProbeType`, is the catalog entry that combines the two with a summary and an example.
+- `PROBE`, a `ProbeType`, is the catalog entry that combines the parameters and the expectation with a summary and an
+  example.
 
 Most probes are *polled*: a node repeats the check and records each result. The exception is `traffic`, which evaluates
 the existing requests that pass through the proxies.

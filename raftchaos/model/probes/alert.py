@@ -21,7 +21,7 @@ class AlertParameters(MonitoringServerParameters):
     ] = None
     labels: Annotated[
         Annotated[dict[Text, Text], Meta(min_length=1, max_length=limits.MAX_MATCH_VALUES)] | None,
-        "Labels that an alert must all have, such as {severity: critical}.",
+        "Selects the alerts that have all of these labels, such as {severity: critical}.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -35,8 +35,8 @@ class AlertParameters(MonitoringServerParameters):
 class AlertExpected(PolledExpected):
     """None of the alerts may be firing. Pending, silenced and inhibited alerts do not count.
 
-    The result is unknown once an alert has been pending three times, or if Alertmanager considers an alert resolved
-    only because it has received no update for it.
+    The result is unknown once an alert has become pending three times without firing. It is also unknown if
+    Alertmanager considers an alert resolved only because the updates for that alert have stopped.
     """
 
 

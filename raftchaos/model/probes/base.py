@@ -1,4 +1,8 @@
-"""The value types and base classes that all probe types share, and `ProbeType`, their catalog entry."""
+"""The value types and base classes that all probe types share, and `ProbeType`, their catalog entry.
+
+A *probe* is a repeated check of a service's health. A *polled* probe runs at an interval, as opposed to evaluating
+existing traffic.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ class ConnectsTo(NamedTuple):
     """An annotation for types whose values make a peer connect to a host. Each such host needs authorization."""
 
     extract_host: Callable[[str], str]
-    """The function that returns the host that a value names."""
+    """A function that takes a value and returns the host in it."""
 
 
 def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
@@ -85,7 +89,8 @@ def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
 
 
 def _host_of_url(url: str) -> str:
-    # Peers connect to the host as yarl parses it. Only they need this function, so the import is deferred.
+    # Use yarl, because peers connect to the host that yarl finds in the URL. The import is deferred, because only peers
+    # call this function.
     from yarl import URL
 
     return URL(url).raw_host or ""
@@ -126,8 +131,8 @@ class SecretReference(SpecModel):
     value_from: Annotated[
         str,
         Constraint(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
-        "Name of the secret file. The peer reads it from its folder of secrets for the host that the request is sent "
-        "to.",
+        "Name of the secret file. The peer has a folder of secrets for each host, and reads the file from the folder "
+        "of the request's host.",
     ]
 
 

@@ -25,7 +25,7 @@ class CommandParameters(SpecModel):
         Constraint(is_command, COMMAND_RULE),
         SECRET_ARGUMENTS,
         "File name of an executable in the peer's --plugins folder, followed by its arguments. `pg_isready` and "
-        "`redis-cli ping` succeed even when logins fail, so run a query instead.",
+        "`redis-cli ping` succeed even when logins fail, so to check a database, run a query instead.",
     ]
 
 

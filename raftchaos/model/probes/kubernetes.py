@@ -21,7 +21,7 @@ class KubernetesParameters(SpecModel):
 
     selector: Annotated[
         Annotated[dict[_Label, _Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
-        "Labels that a pod must all have; if omitted, all pods in the namespace.",
+        "Selects the pods that have all of these labels; if omitted, all pods in the namespace.",
     ] = None
     namespace: Annotated[_Name, "Namespace of the pods; default: `default`."] = "default"
 

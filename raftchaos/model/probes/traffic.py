@@ -1,4 +1,7 @@
-"""The `traffic` probe, which evaluates the requests that the proxies relay. It sends none of its own."""
+"""The `traffic` probe, which evaluates the requests that the proxies relay. It sends none of its own.
+
+A *load* is a stream of requests that raftchaos itself sends to a service, as declared in `spec.load`.
+"""
 
 from __future__ import annotations
 
@@ -52,8 +55,9 @@ class TrafficExpected(SpecModel):
     error_share_below: Annotated[
         Share | None,
         "Maximum share of the requests that may fail, above 0 and below 1, such as 0.01. Each request is counted "
-        "once, when it ends. A status of 500 or above is a failure (for a load, 400 or above), so 404 and 429 through "
-        "a proxy are not failures. Redis, PostgreSQL and MySQL errors that mean the server cannot serve requests, "
+        "once, when it ends. At a proxy, a status of 500 or above is a failure, so 404 and 429 are not. For a load, a "
+        "status of 400 or above is a failure. Redis, PostgreSQL and MySQL errors that mean the server cannot serve "
+        "requests, "
         "such as READONLY, are failures too. One burst of failures of up to `hiccupSeconds` is not counted.",
     ] = None
     latency: Annotated[LatencyObjective | None, "Latency objective: {belowMs, forShare}."] = None

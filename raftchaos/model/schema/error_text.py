@@ -26,7 +26,8 @@ def format_problem(actual: str, violation: Violation, suggestion: str | None = N
     Args:
         actual: A short description of the invalid value.
         violation: The rule that the value breaks.
-        suggestion: The word that was probably meant. It replaces the list of all fields or references.
+        suggestion: The word that was probably meant. If it is given, the sentence omits the list of valid fields or
+            references.
     """
     expectation = format_expectation(violation)
     if suggestion is None:
@@ -69,5 +70,5 @@ def format_choices(words: Iterable[str]) -> str:
     if len(choices) == 1:
         return choices[0]
     phrase = f"one of {', '.join(choices[:_MAX_LISTED_CHOICES])}"
-    omitted = len(choices) - _MAX_LISTED_CHOICES
-    return f"{phrase}, … ({omitted} more)" if omitted > 0 else phrase
+    omitted_count = len(choices) - _MAX_LISTED_CHOICES
+    return f"{phrase}, … ({omitted_count} more)" if omitted_count > 0 else phrase

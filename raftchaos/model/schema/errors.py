@@ -26,7 +26,10 @@ ROOT_PATH_TEXT: Final = "(document)"
 """The text that stands for the empty path in messages."""
 
 MISSING_VALUE: Final = MissingField("a value; remove this line to use the default")
-"""The violation of a key without a value. If that were allowed, an empty `names:` would select every node."""
+"""The violation that is reported for a key without a value.
+
+If such a key counted as omitted, an accidentally empty `names:` would select every node.
+"""
 
 _MAX_VALUE_CHARS = 60  # Messages truncate longer values.
 _MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
@@ -52,7 +55,7 @@ class Problem(Struct, frozen=True):
     def to_dict(self) -> dict[str, Any]:
         """Return the problem as plain data: the code and facts of its violation, its location, and its message."""
         facts: dict[str, Any] = to_builtins(self.violation)
-        facts.pop("requirement", None)  # It is part of `expected`.
+        facts.pop("requirement", None)  # The key "expected" below already includes the requirement.
         if isinstance(self.violation, ChoiceViolation):
             facts["choices"] = [
                 _escape_unprintable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]
@@ -90,7 +93,10 @@ class Origin(Struct, frozen=True):
     lines: Mapping[Path, int] | None = None
     """The line on which each value starts, or None if the document was not parsed from text."""
     unreadable_paths: Set[Path] = frozenset()
-    """The values that could not be read. Each has been reported once, and further problems inside it are suppressed."""
+    """The paths of the values that could not be read.
+
+    Each of these values has been reported once, and further problems inside them are suppressed.
+    """
 
     def line(self, path: Path) -> int | None:
         """Return the line of a value or of its nearest ancestor, or None if the document was not parsed from text."""
@@ -148,15 +154,17 @@ class Problems(Struct):
 def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
     """Return an error that lists the problems by file and line. `details["problems"]` has them as dicts."""
     files = list(dict.fromkeys(problem.file for problem in problems))
-    ordered = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
-    lines = [f"  {problem}" for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]]
-    if len(ordered) > len(lines):
-        lines.append(f"  … and {len(ordered) - len(lines)} more")
+    sorted_problems = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
+    lines = [f"  {problem}" for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]]
+    if len(sorted_problems) > len(lines):
+        lines.append(f"  … and {len(sorted_problems) - len(lines)} more")
+    heading = f"{len(sorted_problems)} problems in {', '.join(files)}"
+    message = str(sorted_problems[0]) if len(sorted_problems) == 1 else "\n".join([heading, *lines])
     return InvalidDocument(
-        str(ordered[0]) if len(ordered) == 1 else "\n".join([f"{len(ordered)} problems in {', '.join(files)}", *lines]),
+        message,
         details={
-            "problems": [problem.to_dict() for problem in ordered[: limits.MAX_PROBLEMS_SHOWN]],
-            "count": len(ordered),
+            "problems": [problem.to_dict() for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]],
+            "count": len(sorted_problems),
         },
     )
 
@@ -211,22 +219,22 @@ def find_null_paths(value: object, path: Path) -> Iterator[Path]:
 
 
 def closest_match(word: str, candidates: Iterable[str]) -> str | None:
-    """Return the candidate of which `word` is probably a misspelling, or None.
+    """Return the candidate that a misspelled `word` was probably meant to be, or None.
 
     Case, hyphens and underscores are ignored. Only the first `_MAX_SPELLING_CANDIDATES` are compared by similarity.
     """
     if len(word) > 2 * limits.MAX_NAME_LENGTH:
         return None
     candidates = list(candidates)
-    by_normalized = {_normalize_word(candidate): candidate for candidate in candidates}
-    if _normalize_word(word) in by_normalized:
-        return by_normalized[_normalize_word(word)]
+    by_normalized_spelling = {_normalize_word(candidate): candidate for candidate in candidates}
+    if _normalize_word(word) in by_normalized_spelling:
+        return by_normalized_spelling[_normalize_word(word)]
     import difflib  # Imported lazily, so that commands start faster.
 
     matches = difflib.get_close_matches(
-        _normalize_word(word), list(by_normalized)[:_MAX_SPELLING_CANDIDATES], n=1, cutoff=0.6
+        _normalize_word(word), list(by_normalized_spelling)[:_MAX_SPELLING_CANDIDATES], n=1, cutoff=0.6
     )
-    return by_normalized[matches[0]] if matches else None
+    return by_normalized_spelling[matches[0]] if matches else None
 
 
 def spelling_hint(word: str, valid_words: Iterable[str]) -> DidYouMean | ValidChoices:

@@ -62,9 +62,8 @@ def _model_schema(model: type[SpecModel]) -> Json:
 
 
 def _annotated_schema(hint: Any, markers: Iterable[Any]) -> Json:
-    schema = next((dict(marker.schema) for marker in markers if isinstance(marker, SchemaOverride)), None) or schema_of(
-        hint
-    )
+    override = next((dict(marker.schema) for marker in markers if isinstance(marker, SchemaOverride)), None)
+    schema = override or schema_of(hint)
     for marker in markers:
         if isinstance(marker, str):
             schema["description"] = marker

@@ -26,7 +26,10 @@ POD_NAME_PATTERN: Final = rf"{NAME_PATTERN}(?:\.{NAME_PATTERN})*"
 """`POD_NAME_RULE` as a regular expression, without the length limit."""
 
 FORBIDDEN_NAMESPACE: Final = "kube-system"
-"""The namespace that is never a target: without the Kubernetes components in it, an experiment could not be stopped."""
+"""The namespace that is never a target.
+
+It holds the components of Kubernetes itself. If a fault broke those, the experiment could no longer be stopped.
+"""
 SYSTEM_NAMESPACES: Final = (FORBIDDEN_NAMESPACE, "kube-public", "kube-node-lease")
 """The namespaces that belong to Kubernetes itself."""
 

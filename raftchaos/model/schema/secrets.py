@@ -32,7 +32,10 @@ class Secret(NamedTuple):
 
 
 def _redact_url(url: str) -> str:
-    """Redact the credentials and the query of a URL. The result is truncated, so that it still passes validation."""
+    """Redact the credentials and the query of a URL.
+
+    The replacement text can make the URL longer, so the result is truncated to the length that validation allows.
+    """
     return re.sub(_URL_QUERY, HIDDEN, re.sub(_URL_USERINFO, f"{HIDDEN}@", url))[: limits.MAX_PROBE_TEXT_LENGTH]
 
 

@@ -2,7 +2,7 @@
 
 The validator walks the data along the type annotations of a model and builds an instance. It continues after an error,
 so that all problems of a document are reported at once. Each problem is passed to a `ProblemReporter`, and
-`_InvalidValueError` then tells the enclosing values that they cannot be built.
+`_InvalidValueError` is then raised, so that the enclosing values are not built either.
 """
 
 from __future__ import annotations
@@ -136,17 +136,14 @@ def _parse_value(value: Any, hint: Any, path: Path, report: ProblemReporter) -> 
     if origin is list:
         if not isinstance(value, list):
             raise _reject(report, path, value, WrongType("a list"))
-        return [
-            element
-            for _, element in _parse_elements(
-                ((index, element, arguments[0]) for index, element in enumerate(value)), path, report
-            )
-        ]
+        indexed_elements = ((index, element, arguments[0]) for index, element in enumerate(value))
+        return [element for _, element in _parse_elements(indexed_elements, path, report)]
     if origin is dict:
         if not isinstance(value, Mapping):
             raise _reject(report, path, value, WrongType("a mapping"))
-        _parse_elements(((key, key, arguments[0]) for key in value), path, report)
-        return dict(_parse_elements(((key, element, arguments[1]) for key, element in value.items()), path, report))
+        key_type, value_type = arguments
+        _parse_elements(((key, key, key_type) for key in value), path, report)  # This only validates the keys.
+        return dict(_parse_elements(((key, element, value_type) for key, element in value.items()), path, report))
     if isinstance(hint, type) and issubclass(hint, SpecModel):
         return _parse_fields(value, hint, path, report)
     return _parse_scalar(value, hint, path, report) if hint in _SCALAR_DESCRIPTIONS else value
@@ -188,9 +185,9 @@ def _parse_union(value: Any, members: Iterable[Any], path: Path, report: Problem
             return _parse_value(value, member, path, collect)
         except _InvalidValueError:
             pass
-    top_level = [violation for problem_path, _, violation, _ in problems if problem_path == path]
-    if len(top_level) == len(problems) > 1:
-        alternatives = tuple(dict.fromkeys(top_level))
+    top_level_violations = [violation for problem_path, _, violation, _ in problems if problem_path == path]
+    if len(top_level_violations) == len(problems) > 1:
+        alternatives = tuple(dict.fromkeys(top_level_violations))
         raise _reject(report, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
     for problem_path, actual, violation, word in problems:
         report(problem_path, actual, violation, word=word)
@@ -258,7 +255,9 @@ def _unit_hint(value: Any, path: Path) -> str:
     duration = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?) ?(ms|s|m|min|h)", value)
     if duration is None:
         return f" of {unit_name}, without the unit"
-    number = f"{float(duration[1]) * _MS_PER_UNIT[duration[2]] / _MS_PER_UNIT[unit_symbol]:f}".rstrip("0").rstrip(".")
+    amount, written_unit = duration.groups()
+    converted_amount = float(amount) * _MS_PER_UNIT[written_unit] / _MS_PER_UNIT[unit_symbol]
+    number = f"{converted_amount:f}".rstrip("0").rstrip(".")
     return f" of {unit_name}: write {number}"
 
 

@@ -179,7 +179,8 @@ RequestHeaders = Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta
 """The headers of a request to a service. Their values are secret, because they may be credentials."""
 
 HeaderPatterns = Annotated[dict[HttpToken, Annotated[Globs, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)]
-"""Patterns by header name. They are secret, because users select their own requests by their access tokens."""
+"""Patterns by header name. They are secret, because a user may match on an access token to select their own requests.
+"""
 
 Body = Annotated[str, Meta(max_length=_MAX_BODY_CHARS), TEXT_OR_JSON]
 """The body of a message."""

@@ -4,8 +4,9 @@ A validator returns a `Violation`, or None if the value is valid. Each class has
 program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text`
 formats the message.
 
-A rule that is specific to one model, such as "either bytes or percent", is described where it is checked, as the
-violation's `requirement`: a noun phrase that completes "expected ...". Requirements are only displayed, never parsed.
+Some rules are specific to one model, such as "either bytes or percent". The code that checks such a rule describes it
+in the violation's `requirement`, a noun phrase that completes "expected ...". Requirements are only displayed, never
+parsed.
 """
 
 from __future__ import annotations
@@ -79,14 +80,14 @@ class ExclusiveFields(Violation, frozen=True, tag="mutually-exclusive"):
 
 
 class OutOfRange(Violation, frozen=True, tag="out-of-range"):
-    """A number is out of range. A valid number is `comparison` (such as "atLeast") `limit`."""
+    """A number is out of range. `comparison` and `limit` state the valid range, as in "atLeast" 1."""
 
     comparison: Comparison
     limit: float
 
 
 class WrongLength(Violation, frozen=True, tag="wrong-length"):
-    """A text, list or mapping is too short or too long. `comparison` names the valid side of `limit`."""
+    """A text, list or mapping is too short or too long. `comparison` and `limit` state the valid length."""
 
     comparison: Literal["atLeast", "atMost"]
     limit: int

@@ -11,7 +11,7 @@ their fields, in JSON schemas, Kubernetes CRDs and reference pages.
 - `steady_state` defines the probes that watch the service, and `assertions` the conditions on the whole task.
 - `load` defines the requests that raftchaos sends, and `write_audit` the check that confirmed writes survive.
 - `hooks` defines the actions before the first fault and after the last one.
-- `safety` limits the blast radius and the duration.
+- `safety` limits the duration and the blast radius (how many targets may be affected at once).
 - `schedule` defines when the cluster runs the experiment by itself.
 - `variables` substitutes `{{ name }}` before anything else is validated.
 """

@@ -1,4 +1,8 @@
-"""The `assertions` of an experiment: conditions that are evaluated at its end, over all recorded data."""
+"""The `assertions` of an experiment: conditions that are evaluated at its end, over all recorded data.
+
+A *probe* is a repeated check of the service's health. The *subject* of an assertion is the probe or proxy that it
+applies to.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +53,8 @@ class Assertion(SpecModel):
     ] = None
     breaker_opens_within_seconds: Annotated[
         Duration | None,
-        "For a proxy: maximum time from the first fault until clients stop sending requests, in seconds. They must "
-        "stop while the fault is active.",
+        "For a proxy: maximum time from the first fault until clients stop sending requests, in seconds. The clients "
+        "must stop before the fault ends.",
     ] = None
     unexpected_anomalies_at_most: Annotated[
         Annotated[int, Meta(ge=0, le=1000)] | None,
@@ -66,8 +70,8 @@ class Assertion(SpecModel):
         given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
         required_subjects = [subject] if subject else []
         if given_subjects != required_subjects:
-            requirement = f"the name of a {subject} next to it" if subject else "neither probe nor proxy next to it"
-            return FieldConflict(f"{kinds[0]} with {requirement}")
+            requirement = f"together with the name of a {subject}" if subject else "without probe or proxy"
+            return FieldConflict(f"{kinds[0]} {requirement}")
         return super().validate()
 
     def _given_kinds(self) -> list[AssertionKind]:

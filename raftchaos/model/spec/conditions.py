@@ -1,4 +1,7 @@
-"""Evaluation of a step's `when` condition, from what is known at the time the step is planned."""
+"""Evaluation of a step's `when` condition, from what is known at the time the step is planned.
+
+A *probe* is a repeated check of the service's health.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,7 @@ class EarlierStep(NamedTuple):
 
 
 def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
+    """Return a probe's results under the names that conditions use, as in `probes.NAME.bad`."""
     counts: dict[str, float] = {"asked": probe.total, "bad": probe.failed, "unknown": probe.not_run}
     return counts if probe.latest_value is None else {**counts, "found": probe.latest_value}
 

@@ -2,6 +2,9 @@
 
 Validation, error messages and JSON schemas are all derived from these classes. Use `raftchaos.model.loader` to parse a
 document: it reports all problems at once, with their locations.
+
+A *task* is an experiment that a cluster has accepted. The *steady state* is the set of conditions that a healthy
+service meets.
 """
 
 from __future__ import annotations
@@ -128,8 +131,9 @@ class OrchestrationSpec(SpecModel):
     retarget: Annotated[
         Literal["never", "replacements"],
         "What happens if a process or pod exits while a fault affects it. never (the default): the fault ends too; "
-        f"replacements: the fault moves to the replacement for the remaining time, at most {limits.MAX_RETARGETS} "
-        "times on each node. Not available in peerToPeer mode, where any node could claim the remaining time.",
+        "replacements: the fault moves to the replacement process or pod for the remaining time, at most "
+        f"{limits.MAX_RETARGETS} "
+        "times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.",
     ] = "never"
     seed: Annotated[
         Annotated[int, Meta(ge=0, le=MAX_SEED)] | None,

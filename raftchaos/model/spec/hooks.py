@@ -1,4 +1,7 @@
-"""The `hooks` of an experiment: actions that run before its first fault or after its last one."""
+"""The `hooks` of an experiment: actions that run before its first fault or after its last one.
+
+A hook is declared like a *probe*, which is a repeated check of the service's health.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,8 @@ class Hook(SpecModel):
         list[Literal["start", "end"]],
         Meta(min_length=1),
         UNIQUE_ITEMS,
-        "When the hook runs: start (before the first fault, which waits for the hook), end (after the last fault is "
+        "When the hook runs: start (the first fault is not injected until the hook has finished), end (after the last "
+        "fault is "
         "reverted and the service's recovery has been observed), or both.",
     ]
     type: Annotated[Literal["http", "command"], "Type of the action: http or command. See [probes.md](probes.md)."]

@@ -13,8 +13,9 @@ from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, Res
 
 
 class Load(LoadParameters):
-    """Requests that are sent at a constant rate, whether or not the service responds, from the time the task is
-    accepted until it ends.
+    """Requests that are sent at a constant rate, whether or not the service responds.
+
+    They are sent from the time the task is accepted until it ends.
     """
 
     name: Annotated[
@@ -27,7 +28,10 @@ class Load(LoadParameters):
     ] = field(default="one", name="from")
 
     def implied_assertions(self) -> tuple[ResolvedAssertion, ...]:
-        """Return the assertion that the write audit (`ledger`) passes, or nothing if the load has no write audit."""
+        """Return the assertion that a write audit implies, or an empty tuple if the load has no write audit.
+
+        A write audit (`ledger`) checks that confirmed writes can still be read after the faults.
+        """
         return () if self.ledger is None else (ResolvedAssertion(AssertionKind.LEDGER, 0.0, self.name),)
 
     def resolve(self) -> ResolvedLoad:

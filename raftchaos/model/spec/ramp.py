@@ -1,7 +1,8 @@
 """The fields `ramp` and `search`, which expand one step into a series of steps with increasing fault strength.
 
 The *strength* is the value of one fault parameter, such as `latencyMs`. The values form a geometric sequence. A ramp
-runs all of them in order, while a search bisects them to find the breaking point.
+runs all of them in order, while a search bisects them to find the breaking point. A *stage* is the step at one
+strength. The *steady state* is the set of conditions that a healthy service meets.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ _Strength = Annotated[float, Meta(gt=0)]
 
 
 class StrengthSearch(SpecModel):
-    """A search for the breaking point, which raises the strength in stages and then bisects the remaining range. A
-    stage ends when the steady state is breached, or after `durationSeconds`. The next one begins once the service has
-    recovered.
+    """A search for the strength at which a fault breaks the service.
+
+    The search raises the strength in stages and then bisects the remaining range. A stage ends when the steady state is
+    breached, or after `durationSeconds`. The next one begins once the service has recovered.
     """
 
     parameter: Annotated[str, Meta(min_length=1), "Name of the fault parameter to vary, such as latencyMs."]
@@ -39,26 +41,27 @@ class StrengthSearch(SpecModel):
 
     def validate(self) -> Violation | None:
         if self.from_ == self.to:
-            return FieldConflict("from and to that differ")
+            return FieldConflict("different values for `from` and `to`")
         return super().validate()
 
     @property
     def stage_count(self) -> int:
-        """The number of strengths that is needed for a factor of about `_STAGE_RATIO` between neighbors."""
+        """The number of strengths, chosen so that adjacent ones differ by a factor of about `_STAGE_RATIO`."""
         return min(_MAX_STAGES, 1 + math.ceil(abs(math.log(self.to / self.from_)) / math.log(_STAGE_RATIO)))
 
     def values(self) -> list[float]:
         """Return the strengths as a geometric sequence, weakest first, rounded to three significant digits."""
         last_index = self.stage_count - 1
-        exact = [self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)]
-        # Whole-number bounds give whole-number strengths, unless the range is too small for that many of them.
+        exact_strengths = [
+            self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)
+        ]
+        # Whole-number bounds give whole-number strengths, unless the range has too few whole numbers.
         use_integers = (
             self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
         )
-        rounded = [float(f"{value:.3g}") for value in exact]
-        return list(
-            dict.fromkeys(int(value) if use_integers else value for value in [self.from_, *rounded[1:-1], self.to])
-        )
+        rounded_strengths = [float(f"{value:.3g}") for value in exact_strengths]
+        strengths = [self.from_, *rounded_strengths[1:-1], self.to]
+        return list(dict.fromkeys(int(value) if use_integers else value for value in strengths))
 
 
 class Ramp(StrengthSearch):
@@ -79,7 +82,7 @@ class Ramp(StrengthSearch):
 class StepVariant(NamedTuple):
     """The faults of a step at one strength.
 
-    `strength` is the strength, or None if the step has neither a ramp nor a search.
+    `strength` is None if the step has neither a ramp nor a search.
     """
 
     faults: tuple[ResolvedFault, ...]
@@ -102,7 +105,7 @@ def expand_step(
             context.origin,
             (*context.path, "parameters", series.parameter),
             actual,
-            FieldConflict("no fixed value for it"),
+            FieldConflict("no fixed value for this parameter"),
         )
         return None
     variants: list[StepVariant] = []

@@ -1,6 +1,8 @@
 """The `safety` section of an experiment: limits on its blast radius and duration, and safety nets.
 
-A *safety net* is a built-in protection that an experiment can *disarm*, that is, switch off.
+The *blast radius* is the set of targets that may be affected at the same time. A *safety net* is a built-in protection
+that an experiment can *disarm*, that is, switch off. A *search* (`explore`) tries faults automatically on requests that
+arrive at the *entry proxy*, the proxy in front of the service.
 """
 
 from __future__ import annotations
@@ -45,8 +47,8 @@ class Safety(SpecModel):
     abort_on_health_below: Annotated[
         Annotated[float, Meta(gt=0, le=100)] | None,
         "Minimum health score of each target, above 0, at most 100. This is shorthand for a steady-state health probe "
-        "that applies from before the first fault until the last fault is reverted. Three consecutive 5 s samples "
-        "that are lower or unknown are a breach.",
+        "that applies from before the first fault until the last fault is reverted. The probe fails if the score is "
+        "lower or unknown in three consecutive 5 s samples.",
     ] = None
     customers_percent: Annotated[
         PositivePercent | None,
@@ -55,8 +57,7 @@ class Safety(SpecModel):
     ] = None
     failed_requests_at_most: Annotated[
         Annotated[int, Meta(ge=1, le=1_000_000_000)] | None,
-        "For a search: the number of requests that its faults may cause to fail before the search ends; if omitted, "
-        "2000.",
+        "For a search: the search ends once its faults have made this many requests fail; if omitted, 2000.",
     ] = None
     deadline_seconds: Annotated[
         float,

@@ -69,8 +69,8 @@ class ScheduleSpec(SpecModel):
     starting_deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.MAX_STEP_DURATION),
-        "Maximum delay of a start that was missed because the cluster had no majority, in seconds, above 0, at most a "
-        "day; default 300. If several starts were missed, only the last one is made up.",
+        "How late a task may still start if the cluster had no majority when the task was due, in seconds, above 0, at "
+        "most a day; default 300. If several starts were missed, only the last one takes place.",
     ] = limits.STARTING_DEADLINE
     suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
     history_limit: Annotated[

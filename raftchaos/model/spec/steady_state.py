@@ -1,4 +1,7 @@
-"""The `steadyState` of an experiment: the probes that define when the service is healthy."""
+"""The `steadyState` of an experiment: the probes that define when the service is healthy.
+
+A *probe* is a repeated check of the service. A *load* is a stream of requests that raftchaos itself sends.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ class SourceNodeSelection(SpecModel):
     ] = None
     selector: Annotated[
         Annotated[dict[Label, Label], Meta(min_length=1, max_length=limits.MAX_LABELS)] | None,
-        "Labels that a node must all have.",
+        "Selects the nodes that have all of these labels.",
     ] = None
 
     def validate(self) -> Violation | None:
@@ -54,8 +57,8 @@ def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
     parameters = probe.get("parameters")
     if not isinstance(parameters, Mapping) or _HICCUP_KEY not in parameters or _HICCUP_KEY in probe:
         return probe
-    remaining = {name: value for name, value in parameters.items() if name != _HICCUP_KEY}
-    return {**probe, "parameters": remaining, _HICCUP_KEY: parameters[_HICCUP_KEY]}
+    other_parameters = {name: value for name, value in parameters.items() if name != _HICCUP_KEY}
+    return {**probe, "parameters": other_parameters, _HICCUP_KEY: parameters[_HICCUP_KEY]}
 
 
 class Probe(SpecModel):
@@ -69,7 +72,8 @@ class Probe(SpecModel):
         list[Literal["before", "chaos", "after"]],
         Meta(min_length=1),
         UNIQUE_ITEMS,
-        "When the probe must pass: before (the first fault), chaos (while the steps run), after (the steps); default "
+        "When the probe must pass: before (before the first fault), chaos (while the steps run), after (after the "
+        "steps); default "
         "all three.",
     ] = field(default_factory=lambda: ["before", "chaos", "after"])
     from_: Annotated[
@@ -86,8 +90,8 @@ class Probe(SpecModel):
     hiccup_seconds: Annotated[
         int,
         Meta(ge=0, le=600),
-        "Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value detects a breach "
-        "sooner, but aborts more tasks whose service is healthy.",
+        "Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value detects an "
+        "unhealthy service sooner, but aborts more tasks whose service is healthy.",
     ] = DEFAULT_HICCUP_SECONDS
     failure_threshold: Annotated[
         _Threshold,

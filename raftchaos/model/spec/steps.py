@@ -62,8 +62,8 @@ class UnconditionalStep(SpecModel):
     retries: Annotated[
         Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)] | None,
         "Maximum number of retries, 0 to 10. A step is retried if a fault fails, or if its node is lost and another "
-        "node can take over (leaderAssigned, peerToPeer). If omitted, the step is retried once after a lost node, and "
-        "not after a failure. A one-shot fault is never retried if it may already have happened.",
+        "node can take over (leaderAssigned, peerToPeer). If omitted, the step is retried once if its node is lost, "
+        "and never if a fault fails. A one-shot fault is never retried if it may already have happened.",
     ] = None
     backoff_seconds: Annotated[
         Delay | None,
@@ -103,7 +103,11 @@ class UnconditionalStep(SpecModel):
 
 
 def _bool_to_expression(value: Any) -> Any:
-    """Turn a boolean back into an expression: substitution has already evaluated `when: "{{ zone == 'eu' }}"`."""
+    """Turn a boolean back into an expression.
+
+    `when` is a boolean if the user wrote it as `"{{ zone == 'eu' }}"`, which variable substitution has already
+    evaluated.
+    """
     return str(value).lower() if isinstance(value, bool) else value
 
 

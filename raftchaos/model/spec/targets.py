@@ -24,7 +24,7 @@ class TargetNodes(SpecModel):
     ] = None
     selector: Annotated[
         Annotated[dict[Label, Label], Meta(max_length=limits.MAX_LABELS)] | None,
-        "Labels that a node must all have.",
+        "Selects the nodes that have all of these labels.",
     ] = None
     count: Annotated[
         NodeCount | None,
@@ -76,7 +76,7 @@ class PodSelection(SpecModel):
 
     selector: Annotated[
         _Selector,
-        "Labels that a pod must all have; if omitted, all pods in `namespace`.",
+        "Selects the pods that have all of these labels; if omitted, all pods in `namespace`.",
     ] = {}
     namespace: Annotated[
         _Namespace | None, "Namespace of the pods; if omitted, the document's namespace, or `default`."
@@ -84,7 +84,7 @@ class PodSelection(SpecModel):
     node_selector: Annotated[
         dict[Label, Label],
         Meta(max_length=limits.MAX_LABELS),
-        "Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone or "
+        "Selects the pods whose Kubernetes node has all of these labels, such as topology.kubernetes.io/zone or "
         "kubernetes.io/hostname; if omitted, any node.",
     ] = {}
     count: Annotated[
@@ -111,7 +111,7 @@ class PodSelection(SpecModel):
         return super().validate()
 
     def to_rule(self, namespace: str) -> PodRule:
-        """Return the selection in its resolved form. `namespace` is the document's, which serves as the default."""
+        """Return the selection in its resolved form. `namespace` is used if the selection names none."""
         effective_namespace = self.namespace or namespace
         return PodRule(
             effective_namespace,
@@ -125,8 +125,9 @@ class PodSelection(SpecModel):
 
 
 class TargetPods(PodSelection):
-    """Kubernetes pods, selected by labels or names. A pod is eligible only if it or its namespace has the annotation
-    `raftchaos.io/chaos: enabled`.
+    """Kubernetes pods, selected by labels or names.
+
+    A pod is eligible only if it or its namespace has the annotation `raftchaos.io/chaos: enabled`.
     """
 
     names: Annotated[

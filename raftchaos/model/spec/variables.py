@@ -60,7 +60,7 @@ def validate_has_value(value: Any) -> Violation | None:
         return None
     if not _is_environment_reference(value):
         return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
-    # `apply_overrides` would have replaced this by the environment's value or the default.
+    # `apply_overrides` replaces every reference that has a default, so this document did not pass through it.
     if "default" in value:
         return InvalidValue("a plain value: only `raftchaos run` reads environment variables")
     return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
@@ -98,19 +98,17 @@ def _coerce_override(override: Any, file_value: Any) -> Any:
 
 
 def _resolve_from_environment(value: Any, environment: Mapping[str, str]) -> Any:
-    return (
-        environment.get(value[FROM_ENVIRONMENT_KEY], value.get("default", value))
-        if _is_environment_reference(value)
-        else value
-    )
+    if not _is_environment_reference(value):
+        return value
+    fallback = value.get("default", value)  # Without a default, the reference stays, and validation reports it.
+    return environment.get(value[FROM_ENVIRONMENT_KEY], fallback)
 
 
 def _is_environment_reference(value: Any) -> bool:
     """Return whether a variable's value is a well-formed `{fromEnvironment: NAME}`, with or without a default."""
-    has_valid_keys = isinstance(value, Mapping) and {FROM_ENVIRONMENT_KEY} <= value.keys() <= {
-        FROM_ENVIRONMENT_KEY,
-        "default",
-    }
+    if not isinstance(value, Mapping) or FROM_ENVIRONMENT_KEY not in value:
+        return False
+    has_valid_keys = value.keys() <= {FROM_ENVIRONMENT_KEY, "default"}
     return has_valid_keys and isinstance(value[FROM_ENVIRONMENT_KEY], str)
 
 
@@ -132,9 +130,8 @@ def render_document(
     rendered_spec = {
         key: value if key == "variables" else renderer.render(value, (*path, key)) for key, value in spec.items()
     }
-    return {**data, "spec": rendered_spec}, replace(
-        origin, unreadable_paths=origin.unreadable_paths | renderer.unreadable_paths
-    )
+    new_origin = replace(origin, unreadable_paths=origin.unreadable_paths | renderer.unreadable_paths)
+    return {**data, "spec": rendered_spec}, new_origin
 
 
 class _Renderer(Struct):
@@ -163,9 +160,9 @@ class _Renderer(Struct):
         prefix, *segments = text.split("{{")
         parts = [prefix]
         for segment in segments:
-            expression, closed, suffix = segment.partition("}}")
+            expression, closing_braces, suffix = segment.partition("}}")
             try:
-                if not closed:
+                if not closing_braces:
                     raise ExpressionError(
                         "{{ without }}",
                         InvalidExpression("{{ name }}; to write a literal {{, put the text in a variable"),
@@ -174,7 +171,7 @@ class _Renderer(Struct):
             except ExpressionError as error:
                 actual = (
                     f"{{{{ {expression.strip()[:MAX_EXPRESSION_CHARS_SHOWN]} }}}}: {error.found}"
-                    if closed
+                    if closing_braces
                     else error.found
                 )
                 self.problems.add(self.origin, path, actual, error.violation, word=error.word)
@@ -192,7 +189,7 @@ class _Renderer(Struct):
             if len(self._results) >= limits.MAX_EXPRESSIONS:
                 raise ExpressionError(
                     f"more than {limits.MAX_EXPRESSIONS} different expressions",
-                    SizeLimitExceeded("fewer in one document"),
+                    SizeLimitExceeded("fewer expressions in one document"),
                 )
             try:
                 self._results[expression] = evaluate(expression, self.variables)

@@ -1,6 +1,7 @@
 """The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults.
 
-Each request of the load writes a numbered *record*. After the faults, the records are read back.
+A *load* is a stream of requests that raftchaos itself sends. With a write audit, each request writes a numbered
+*record* to a data store. After the faults, the records are read back.
 """
 
 from __future__ import annotations
@@ -46,7 +47,9 @@ def protocol_of(url: str) -> str:
     if scheme not in _PATH_PATTERNS or not is_url(f"http://{rest}"):
         return ""
     parts = urlsplit(url)
-    protocol = "postgresql" if scheme == "postgres" else re.sub(r"(?<=redis).*", "", scheme)
+    protocol = "postgresql" if scheme == "postgres" else scheme
+    if scheme.startswith("redis"):
+        protocol = "redis"
     if parts.query and parts.query not in _ALLOWED_QUERIES.get(protocol, ()):
         return ""
     return protocol if re.fullmatch(_PATH_PATTERNS[scheme], parts.path) else ""
@@ -67,8 +70,10 @@ LoadUrl = Annotated[
 
 
 class WriteAuditSpec(SpecModel):
-    """A write audit. Each request writes a numbered record. After the faults, the records are read back and compared
-    with the confirmed writes.
+    """A write audit, which checks that confirmed writes survive the faults.
+
+    Each request writes a numbered record. After the faults, the records are read back and compared with the confirmed
+    writes.
     """
 
     read: Annotated[
@@ -97,8 +102,8 @@ class WriteAuditSpec(SpecModel):
         float,
         Meta(ge=0, le=limits.MAX_STEP_DURATION),
         "Delay between the last fault and reading the records back, in seconds; default 15. A demoted Redis master "
-        "keeps confirming writes for 11 s before it discards them. If `read` is set, missing records get the same "
-        "time again to appear.",
+        "keeps confirming writes for 11 s before it discards them, so a shorter delay could miss that loss. If `read` "
+        "is set and records are missing, raftchaos waits this long once more for them to appear.",
     ] = 15.0
 
     def validate_for(self, url: str, request: str) -> Violation | None:

@@ -11,7 +11,8 @@ of the storage format. Fields that end in `_ms` and denote a point in time are m
 - `evaluation` records what the probes have shown about the service.
 - `probe_failures` defines the ways in which a check can fail, and `probe_counts` the counters of a probe's results.
 - `nodes` defines the entries of the cluster's registry.
-- `schedules` defines the experiments that start automatically, and the freezes that block all experiments.
+- `schedules` defines the experiments that start automatically, and the freezes (periods in which no experiment may
+  start).
 - `events` defines what peers report about changes of the state.
 - `roles` lists the permissions of API callers.
 - `impersonation` identifies the Kubernetes user on whose behalf an experiment was submitted.

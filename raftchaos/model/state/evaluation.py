@@ -76,7 +76,10 @@ class BreachLocation(Record, frozen=True, array_like=True):
 
 
 class Evaluation(Record, frozen=True, omit_defaults=True):
-    """The evaluation of a task's service. If `recovery_failure`, `unknown` and `breach` are all None, the steady state held."""
+    """The evaluation of a task's service.
+
+    If `recovery_failure`, `inconclusive_reason` and `breach` are all None, the steady state held.
+    """
 
     recovery_failure: SteadyStateReason | None = None
     """The reason why the service did not recover. None if it recovered, or if recovery was not checked."""
@@ -94,4 +97,4 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     assertions: tuple[StoredAssertionResult, ...] = ()
     """The results of the assertions, in the order of the document."""
     alternative_cause: SteadyStateReason | None = None
-    """Another possible cause of the breach besides the step in `breach`, or None if there is none."""
+    """An event other than the step's faults that could explain the breach, or None if there is none."""

@@ -1,4 +1,7 @@
-"""The events of a cluster. They are derived from applied commands, so every peer reports the same sequence."""
+"""The events of a cluster.
+
+Events are derived from *commands*, the entries of the replicated log, so every peer reports the same sequence.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,9 @@ class EventType(StrEnum):
     HOOK_CALLED = "hookCalled"
     """A task's hook was called, whether or not it succeeded."""
     WEAK_SPOT_FOUND = "weakSpotFound"
-    """An exploration has confirmed a weak spot."""
+    """An automatic search has confirmed a weak spot: a minimal set of faults that breaks the service."""
     HALTED = "halted"
+    """An emergency stop has begun."""
     RESUMED = "resumed"
     TOKEN_CREATED = "tokenCreated"
     TOKEN_REVOKED = "tokenRevoked"

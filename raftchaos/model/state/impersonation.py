@@ -29,6 +29,6 @@ class Impersonation(Record, frozen=True, omit_defaults=True):
     extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
     """The additional attributes that the API server has for the user, which authorizers may consult."""
     within: _Text = ""
-    """The only namespace that the experiment may affect if the user is unknown."""
+    """If the user is unknown, the experiment may affect only this namespace."""
     spared: tuple[_Text, ...] = ()
     """The namespaces whose pods must not be affected."""

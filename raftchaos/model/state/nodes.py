@@ -1,4 +1,7 @@
-"""The record of a peer in the cluster's replicated registry, which is called a node."""
+"""The nodes of a cluster. A *node* is the record of a peer in the cluster's replicated registry.
+
+A *run* is one step of a task on one node.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,7 @@ class Node(Record, frozen=True):
     failed_index: Count = 0
     """The log index of the latest command that declared this node failed.
 
-    The node must apply that command before it can become active again.
+    The node must apply the log up to this index before it can become active again.
     """
     reasons: tuple[str, ...] = ()
     """The reasons why the node is degraded or failed."""

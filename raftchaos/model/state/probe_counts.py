@@ -1,6 +1,7 @@
 """The counters that summarize a probe's results while faults were active.
 
-They are separate from `raftchaos.model.state.evaluation`, so that clients need not import `raftchaos.model.reasons`.
+A *probe* is a repeated check of a service's health. The counters are separate from `raftchaos.model.state.evaluation`,
+so that clients need not import `raftchaos.model.reasons`.
 """
 
 from __future__ import annotations
@@ -19,5 +20,5 @@ class CountsUnderFaults(Record, frozen=True, array_like=True):
     """The longest period in which no request was served."""
 
     def plus(self, other: CountsUnderFaults) -> CountsUnderFaults:
-        """Return the combination of both: the sums of the counts, and the longer outage."""
+        """Combine these counts with `other`, by adding the counts and keeping the longer outage."""
         return CountsUnderFaults(self.asked + other.asked, self.bad + other.bad, max(self.outage_ms, other.outage_ms))

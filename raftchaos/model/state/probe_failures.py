@@ -1,4 +1,8 @@
-"""The ways in which a probe, a hook, a request of a load or the verification of a ledger can fail.
+"""The ways in which a probe, a hook, a request of a load, or a write audit can fail.
+
+A *probe* is a repeated check of a service's health, and a *hook* is an action before or after the faults. A *load* is a
+stream of requests that raftchaos itself sends. A *write audit* (`ledger` in documents) is a check in which a load
+writes numbered records to a data *store*, and reads them back after the faults.
 
 Each kind of failure is a frozen struct with its facts and a stable `code`, under which it appears in the log and in
 JSON. There are two families:
@@ -10,11 +14,9 @@ Failures come from a sandboxed process that reads untrusted responses, and they 
 reports. Their size is therefore bounded (see `FailureText`). They never hold the URL, headers or body of a request,
 which may contain secrets.
 
-A *ledger* is the write audit of a load: it writes numbered records to a *store*, and reads them back after the faults.
-
 To add a kind, define its struct here, add it to `ProbeFailure`, and give it a sentence in
-`raftchaos.model.reasons.probe_failure_text`; mypy insists on the sentence. Codes and field names are part of the API
-and of the stored formats.
+`raftchaos.model.reasons.probe_failure_text`; mypy reports an error if the sentence is missing. Codes and field names
+are part of the API and of the stored formats.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ MAX_TEXT_BYTES: Final = 200
 MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
 """The size limit of an encoded failure: three texts, plus its code and field names."""
 MAX_EXCERPT_LENGTH: Final = 60
-"""Characters of a response that a failure quotes: enough to recognize it, and short enough for one line."""
+"""The number of characters that a failure quotes from a response: enough to recognize the response in one line."""
 _ELLIPSIS: Final = "…"
 
 FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
@@ -53,14 +55,14 @@ def truncate_text(text: str) -> str:
 
 
 def _truncate_texts(texts: tuple[str, ...]) -> tuple[str, ...]:
-    fitting: list[str] = []
+    fitting_texts: list[str] = []
     size = 0
     for text in map(truncate_text, texts):
         size += len(text.encode()) + 1  # Even an empty text takes a byte when it is encoded.
-        if fitting and size > MAX_TEXT_BYTES:
+        if fitting_texts and size > MAX_TEXT_BYTES:
             break
-        fitting.append(text)
-    return tuple(fitting)
+        fitting_texts.append(text)
+    return tuple(fitting_texts)
 
 
 def excerpt(text: str) -> str:
@@ -145,7 +147,10 @@ class ClosedWithoutResponse(ServiceFailure, frozen=True, tag="closedWithoutRespo
 
 
 class ConnectionBroken(ServiceFailure, frozen=True, tag="connectionBroken"):
-    """The request failed in another way. Only the type of the exception is given: its message may contain the URL."""
+    """The request failed in another way.
+
+    Only the type of the exception is recorded, because the exception's message may contain the URL.
+    """
 
     error_type: FailureText
 
@@ -244,13 +249,13 @@ class CountOutOfRange(ServiceFailure, frozen=True, tag="countOutOfRange"):
 
 
 class FileMissing(ServiceFailure, frozen=True, tag="fileMissing"):
-    """A file that should exist does not."""
+    """An expected file does not exist."""
 
     path: FailureText
 
 
 class UnexpectedFile(ServiceFailure, frozen=True, tag="unexpectedFile"):
-    """A file that should not exist does."""
+    """A file exists although it should be absent."""
 
     path: FailureText
 
@@ -281,7 +286,7 @@ class AlertFiring(ServiceFailure, frozen=True, tag="alertFiring"):
 
 
 class HealthScoreTooLow(ServiceFailure, frozen=True, tag="healthScoreTooLow"):
-    """The health score of a node is below the minimum. `factors` lists what lowers it most."""
+    """The health score of a node is below the minimum. `factors` lists what lowers the score most."""
 
     score: Finite
     minimum: Finite
@@ -491,13 +496,13 @@ class TooManyOpenRequests(ServiceFailure, frozen=True, tag="tooManyOpenRequests"
 
 
 class StoreRequestFailed(ServiceFailure, frozen=True, tag="storeRequestFailed"):
-    """The store of a ledger responded with an error, violated its protocol, or lost the connection."""
+    """The store of a write audit responded with an error, violated its protocol, or lost the connection."""
 
     error: FailureText
 
 
 class StoreTlsFailed(ServiceFailure, frozen=True, tag="storeTlsFailed"):
-    """The TLS handshake with the store of a ledger failed. `verify_error` is set if the certificate was rejected."""
+    """The TLS handshake with a write audit's store failed. `verify_error` is set if the certificate was rejected."""
 
     verify_error: FailureText | None = None
 
@@ -520,10 +525,10 @@ StoreFailure = (
     | HelperFailed
     | SenderWithoutLease
 )
-"""A failure of one write to the store of a ledger, or of one attempt to read it."""
+"""A failure of one write to the store of a write audit, or of one attempt to read it."""
 
 
-# The writes of a ledger could not be verified, or not all of them.
+# Some or all of the writes of a write audit could not be verified.
 
 
 class NothingToVerify(MeasurementFailure, frozen=True, tag="nothingToVerify"):
@@ -553,7 +558,7 @@ class NewestRecordsMissing(MeasurementFailure, frozen=True, tag="newestRecordsMi
 
 
 class RecordsDisappearing(MeasurementFailure, frozen=True, tag="recordsDisappearing"):
-    """The list has fewer records at each reading: either they are being lost, or it is only the latest page."""
+    """Each reading lists fewer records: either records are being lost, or the response is only the latest page."""
 
 
 class NoRecordsListed(MeasurementFailure, frozen=True, tag="noRecordsListed"):

@@ -6,7 +6,12 @@ nothing else to run the experiment. Values that are out of range are rejected wh
 `raftchaos.records.record`).
 
 A *bisection* searches for the strength at which a fault breaks the service. An *exploration* searches for combinations
-of faults, called *fault sets*, that break the service.
+of faults, called *fault sets*, that break the service. A *sequential* exploration applies one fault set after another
+to all requests.
+
+A *run* is one step on one node. A *probe* is a repeated check of the *steady state*, the conditions that a healthy
+service meets. A *load* is a stream of requests that raftchaos itself sends. A *safety net* is a built-in protection
+that an experiment can switch off.
 """
 
 from __future__ import annotations
@@ -150,9 +155,9 @@ class StepStage(Record, frozen=True, omit_defaults=True):
     """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
 
     search_name: str
-    """The name of the search that this stage belongs to."""
+    """The name of the bisection or exploration that this stage belongs to."""
     parameter: str
-    """The name of the fault parameter that the search varies."""
+    """The name of the fault parameter that the bisection varies."""
     value: Finite
     """The parameter's value in this stage."""
     fault_set: FaultSet = ()
@@ -163,7 +168,7 @@ class Condition(Record, frozen=True, omit_defaults=True):
     """The condition under which a step runs.
 
     Several resolved steps can share a condition. The leader evaluates the condition once, when it plans the step with
-    the index `of`. The runs of that step record the result, and the other steps reuse it.
+    the index `step_index`. The runs of that step record the result, and the other steps reuse it.
     """
 
     step_index: Count
@@ -218,7 +223,10 @@ class ResolvedStep(Record, frozen=True):
         return self.stage.fault_set if self.stage else ()
 
     def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
-        """Return whether a node skips a fault of a fault set, because the fault's proxy is not among its `proxies`."""
+        """Return whether a node skips a fault of a fault set, because the node does not have the fault's proxy.
+
+        `proxies` holds the names of the node's proxies.
+        """
         return bool(self.fault_set) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
@@ -275,7 +283,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
     """The number of consecutive failures that may end a step early."""
     success_threshold: Annotated[int, Meta(ge=1, le=100)] = 1
-    """The number of consecutive successes after which the service is healthy. At least five are always required."""
+    """The number of consecutive successes after which the service is healthy. A value below 5 counts as 5."""
 
     def __post_init__(self) -> None:
         if not (
@@ -319,7 +327,10 @@ class AssertionKind(StrEnum):
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"
     LEDGER = "ledger"
-    """The write audit of a load passes. This assertion is implied by `ledger`, and cannot be written explicitly."""
+    """The confirmed writes of a load can still be read after the faults (the *write audit*).
+
+    A load's field `ledger` implies this assertion. It cannot be written explicitly.
+    """
 
 
 class ResolvedAssertion(Record, frozen=True):
@@ -377,7 +388,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
     explore: Exploration | None = None
-    """The search for weak spots, or None for an ordinary experiment.
+    """The settings of the exploration, or None for an ordinary experiment.
 
     An exploration has a single step with the fault `explore`, which passes a copy of this data to the proxies. A
     sequential exploration has one step per fault set instead.
@@ -389,7 +400,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """The steps with `impersonation` copied into each, because a node receives only its step and not the experiment."""
+        """The steps, each with a copy of `impersonation`, because a node receives only its step."""
         return (
             tuple(replace(step, impersonation=self.impersonation) for step in self.steps)
             if self.impersonation

@@ -2,6 +2,8 @@
 
 The leader *plans* a run, and *grants* it to a node once the limits on simultaneous faults (the blast radius) allow. The
 run is *active* while its faults are injected. `raftchaos.core.apply.transitions` lists the allowed status changes.
+
+A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
 """
 
 from __future__ import annotations
@@ -108,7 +110,7 @@ class Run(Record, frozen=True, array_like=True):
     """The targets as the node resolved them, such as `proxy:payments`."""
     planned_ms: Count = 0
     deferred_ms: Count = 0
-    """The last time that a limit deferred a node's request to start the run, or 0 if that never happened."""
+    """The last time that a node asked to start the run but had to wait because of a limit, or 0 if it never had to."""
     granted_ms: Count = 0
     active_ms: Count = 0
     ended_ms: Count = 0

@@ -65,7 +65,7 @@ class Schedule(Record, frozen=True):
 
     @property
     def digest(self) -> str:
-        """The hexadecimal SHA-256 of the schedule's definition, ignoring its history, its owner and its suspension."""
+        """The hexadecimal SHA-256 of the schedule's definition, excluding its history, owner and `suspended` flag."""
         definition = replace(
             self,
             suspended=False,

@@ -1,5 +1,8 @@
 """The modes, statuses and verdicts of tasks, with the values that the API uses.
 
+A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. The *steady state*
+is the set of conditions that a healthy service meets. A *halt* is an emergency stop of all faults.
+
 This module imports only the standard library, so that clients can use it.
 """
 
@@ -21,7 +24,7 @@ class ConcurrencyPolicy(StrEnum):
     """The policy for a schedule that is due while its previous task is unfinished."""
 
     FORBID = "Forbid"
-    """This firing is skipped."""
+    """No new task starts this time."""
     ALLOW = "Allow"
     """Another task starts alongside the old one."""
     REPLACE = "Replace"
@@ -90,7 +93,7 @@ def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:
 class InterruptReason(StrEnum):
     """The reason why a run was ended early."""
 
-    LEASE = "leaseEnded"
+    LEASE = "leaseEnded"  # The node did not hear from the leader in time, so it reverted its faults.
     HALT = "halted"
     CANCEL = "cancelled"
     PAUSE = "paused"
@@ -101,17 +104,17 @@ class InterruptReason(StrEnum):
     STEADY_STATE = "steadyState"
     UNHEALTHY_BASELINE = "notWell"  # The service was unhealthy before the first fault.
     UNKNOWN = "unknown"  # The health of the service could not be determined.
-    BROKE = "broke"  # The service did not survive a stage of a bisection.
+    BROKE = "broke"  # The service broke during a search for the strongest fault that it survives.
 
 
 NODE_DRAINED = "nodeDrained"
-"""The reason of a run that did not take place because its node was drained."""
+"""The reason that a run records if it did not take place because its node was drained."""
 NODE_REMOVED = "nodeRemoved"
-"""The reason of a run that did not take place because its node was removed."""
+"""The reason that a run records if it did not take place because its node was removed."""
 NOT_REQUESTED = "no peer requested it in time"
-"""The reason of a run that was skipped because its node never asked to start it."""
+"""The reason that a run records if it was skipped because its node never asked to start it."""
 SEARCH_ENDED = "the search has ended"
-"""The reason of a run whose exploration has finished or reached its deadline."""
+"""The reason that a run records if its automatic search for faults has finished or reached its deadline."""
 
 
 class ReasonCategory(StrEnum):

@@ -1,4 +1,9 @@
-"""The replicated state of a task, which is an experiment that the cluster has accepted."""
+"""The replicated state of a task, which is an experiment that the cluster has accepted.
+
+A *run* is one step of a task on one node, and is *granted* when the node may start it. A *hook* is an action before the
+first fault or after the last one. A *rollout* repeats the steps in *stages*, each on more nodes. An *exploration* is an
+automatic search for faults that break the service.
+"""
 
 from __future__ import annotations
 
@@ -66,12 +71,12 @@ class Task(Record, frozen=True):
     hook_calls: tuple[HookCall, ...] = ()
     """The results of the hooks that have been called."""
     services: tuple[str, ...] = ()
-    """The services that the task's granted runs have targeted. Only the first few by name are kept.
+    """The services that the task's granted runs have targeted. Only the first few in alphabetical order are kept.
 
     Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
     """
     pods_refreshed_after_ms: Count = 0
-    """The time at which the last run before the latest pod lookup ended.
+    """The end time of the run after which the task's pods were last looked up.
 
     It is 0 if the pods have not been looked up again since the task was submitted.
     """
@@ -86,8 +91,8 @@ class Task(Record, frozen=True):
     def seed(self) -> int:
         """The random seed of the task's faults.
 
-        An exploration that marks requests with header tokens mixes in the task's ID, so that a later task from the same
-        document does not accept those tokens.
+        A non-sequential exploration marks requests with tokens in a header. Its seed also depends on the task's ID, so
+        that a later task from the same document does not accept those tokens.
         """
         experiment = self.orchestration
         if experiment.explore is None or experiment.is_sequential_exploration:

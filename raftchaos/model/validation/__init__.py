@@ -1,9 +1,9 @@
 """The validation of whole documents, and their resolution into experiments.
 
-*Structural validation* checks one document against its model class. This package starts it, and adds the checks that a
-single class cannot make: references to scenarios, probes and other experiments, parameters that depend on the type of a
-fault or probe, and settings with which an experiment could never reach a verdict. *Resolution* happens in the same
-pass. It looks up every reference and fills in every default, which yields a `ResolvedOrchestration`.
+*Structural validation* checks one document against its model class. This package runs that validation, and adds the
+checks that a single class cannot make: references to scenarios, probes and other experiments, parameters that depend on
+the type of a fault or probe, and settings with which an experiment could never reach a verdict. *Resolution* happens in
+the same pass. It looks up every reference and fills in every default, which yields a `ResolvedOrchestration`.
 
 The functions here do not raise errors. They add problems to a `ValidationContext` and continue, so that a user sees all
 problems at once. Many of them read the *raw* data of a document rather than its model, because a document with a

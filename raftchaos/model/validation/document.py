@@ -6,6 +6,11 @@ each experiment.
 
 The second pass reads the raw data where it can, so that a document with structural errors still gets its other problems
 reported.
+
+A step with `search` is a *bisection*: it expands into *stages* that try a fault at different strengths, and each
+stage's faults are a *variant* of the step. An *exploration* (`explore`) searches for faults automatically, in place of
+steps. A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself
+sends.
 """
 
 from __future__ import annotations
@@ -136,7 +141,7 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
     rendered_data, origin = render_document(data, origin, problems, prefix)
     model = parse_model(model_class, rendered_data, partial(problems.add, origin), prefix)
     if model is not None:
-        # In the other sections, null is equivalent to an absent field.
+        # Null is an error in these two sections. Elsewhere, it is equivalent to an absent field.
         for field in ("targetNodes", "safety"):
             for path in find_null_paths(_mapping_at(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
                 problems.add(origin, path, format_value(None), MISSING_VALUE)
@@ -153,30 +158,33 @@ def resolve_documents(documents: Sequence[Document], problems: Problems) -> list
             faults = _mapping_at(document.data, "spec").get("faults")
             context = ValidationContext(document.origin, (*document.prefix, "spec", "faults"), problems)
             scenarios[document.name] = resolve_fault_list(context, faults) if isinstance(faults, list) else None
-    pending = [document for document in documents if document.kind == "ChaosOrchestration"]
+    pending_documents = [document for document in documents if document.kind == "ChaosOrchestration"]
     nested: dict[str, NestedExperiment] = {}
     resolved: dict[int, ResolvedOrchestration | None] = {}
     top_level = top_level_experiments(documents)
     # Resolve in dependency order: an experiment comes after those that it uses as steps.
-    while pending:
-        pending_names = {document.name for document in pending}
-        ready = [
+    while pending_documents:
+        pending_names = {document.name for document in pending_documents}
+        ready_documents = [
             document
-            for document in pending
+            for document in pending_documents
             if pending_names.isdisjoint(nested_experiment_names(_mapping_at(document.data, "spec")))
         ]
-        if not ready:
-            path = (*pending[0].prefix, "spec", "steps")
+        if not ready_documents:
+            path = (*pending_documents[0].prefix, "spec", "steps")
             problems.add(
-                pending[0].origin, path, "orchestrations that are steps of each other", FieldConflict("no cycle")
+                pending_documents[0].origin,
+                path,
+                "orchestrations that are steps of each other",
+                FieldConflict("no cycle of references"),
             )
             return []
-        for document in ready:
+        for document in ready_documents:
             is_top_level = any(document is candidate for candidate in top_level)
             experiment = _resolve_experiment(document, scenarios, nested, problems, is_top_level=is_top_level)
             resolved[id(document)] = experiment
             nested[document.name] = as_nested_experiment(_mapping_at(document.data, "spec"), experiment)
-        pending = [document for document in pending if id(document) not in resolved]
+        pending_documents = [document for document in pending_documents if id(document) not in resolved]
     return [experiment for document in top_level if (experiment := resolved[id(document)]) is not None]
 
 
@@ -197,16 +205,16 @@ def referenced_documents(orchestration: Document, documents: Sequence[Document])
     spec = _mapping_at(orchestration.data, "spec")
     scenarios = {step.get("scenario") for _, step in iter_spec_entries(spec, "steps")}
     nested_names = nested_experiment_names(spec)
-    direct = [
+    direct_references = [
         document
         for document in documents
         if document.name in (scenarios if document.kind == "ChaosScenario" else nested_names)
     ]
-    indirect: list[Document] = []
-    for document in direct:
+    indirect_references: list[Document] = []
+    for document in direct_references:
         if document.kind == "ChaosOrchestration":
-            indirect += referenced_documents(document, documents)
-    return list({id(document): document for document in [*direct, *indirect]}.values())
+            indirect_references += referenced_documents(document, documents)
+    return list({id(document): document for document in [*direct_references, *indirect_references]}.values())
 
 
 def _check_document_names(documents: Sequence[Document], problems: Problems) -> None:
@@ -292,7 +300,7 @@ def _resolve_experiment(
     _check_rollout(document, resolved, problems)
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
         actual = f"replacements together with the mode {resolved.mode}"
-        expected = "another mode, because in this one any node may take over the rest of a step"
+        expected = "another mode, because in peerToPeer mode any node may take over the rest of a step"
         problems.add(document.origin, (*spec_context.path, "retarget"), actual, FieldConflict(expected))
     check_conditions(spec_context, _mapping_at(document.data, "spec"), resolved)
     for index, probe in enumerate(resolved.steady_state[: len(probes)]):
@@ -392,7 +400,12 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
         problems.add(document.origin, (*path, "coordinationMode"), actual, FieldConflict(expected))
     if not any(ProbePhase.CHAOS in probe.during for probe in resolved.steady_state):
         actual = "a step with `search`, but no probe that detects when the service breaks"
-        problems.add(document.origin, (*path, "steadyState"), actual, FieldConflict("at least one probe during chaos"))
+        problems.add(
+            document.origin,
+            (*path, "steadyState"),
+            actual,
+            FieldConflict("at least one probe with `chaos` in its `during`"),
+        )
     elif not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
         actual = "a step with `search`, but no probe that tells when the service is ready for the next strength"
         problems.add(
@@ -403,7 +416,9 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
         )
     if resolved.iterations > 1:
         actual = f"{resolved.iterations} together with a step that has `search`"
-        problems.add(document.origin, (*path, "maxIterations"), actual, FieldConflict("1: a search is done once"))
+        problems.add(
+            document.origin, (*path, "maxIterations"), actual, FieldConflict("1, because a search runs only once")
+        )
 
 
 def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
@@ -414,12 +429,16 @@ def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems
     rules = (
         (resolved.mode is CoordinationMode.PARALLEL, str(resolved.mode), "the mode parallel"),
         (not resolved.targets_pods, "pods", "nodes as targets"),
-        (resolved.iterations == 1, f"maxIterations {resolved.iterations}", "1: each stage is an iteration"),
-        (not has_bisection, "a step that has `search`", "one or the other"),
+        (
+            resolved.iterations == 1,
+            f"maxIterations {resolved.iterations}",
+            "maxIterations 1, because each stage is an iteration",
+        ),
+        (not has_bisection, "a step that has `search`", "either a rollout or a search, not both"),
         (
             has_chaos_probe,
             "no probe that detects when the service breaks",
-            "at least one probe of steadyState during chaos",
+            "at least one probe in steadyState with `chaos` in its `during`",
         ),
     )
     for is_satisfied, actual, expected in rules:

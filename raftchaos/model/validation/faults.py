@@ -1,7 +1,8 @@
 """Validation and resolution of the faults in scenarios and steps.
 
 A step names a fault type or a scenario, or lists its faults inline. Its parameters override those of the scenario, and
-the merged parameters are validated against the model of each fault type.
+the merged parameters are validated against the model of each fault type. A *raw* step is the document's plain data for
+that step.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
 """The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
 
 _POD_FIELD_HINTS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
-"""Where to put settings that belong to `targetPods` here, but are fault parameters in other tools."""
+"""Hints for settings that other tools treat as fault parameters, but that raftchaos expects in `targetPods`."""
 
 
 class ValidationContext(Struct, frozen=True):
@@ -90,11 +91,12 @@ def resolve_fault_list(
             )
             if (
                 _validate_parameters(context, (*path, "parameters"), type_, effective_parameters) is not None
-                # Defaults are not stored, so that a step can still override the author's parameters.
+                # Only the written parameters are stored. Defaults are filled in after a step's overrides are merged.
                 and check_serializable(context, (*path, "parameters"), known_parameters)
             ):
                 resolved.append(ResolvedFault(type_, known_parameters))
-    return tuple(resolved) if len(context.problems.recorded) == problem_count and len(resolved) == len(faults) else None
+    has_new_problems = len(context.problems.recorded) > problem_count
+    return None if has_new_problems or len(resolved) != len(faults) else tuple(resolved)
 
 
 def resolve_step_faults(
@@ -102,17 +104,20 @@ def resolve_step_faults(
 ) -> tuple[ResolvedFault, ...] | None:
     """Return the faults of the raw step at `context.path` with complete parameters, or None if it is invalid."""
     name = step.get("scenario")
-    inline = step.get("faults")
+    inline_faults = step.get("faults")
     parameters = step.get("parameters", {})
-    if not (isinstance(inline, list) or (isinstance(name, str) and name)) or not isinstance(parameters, Mapping):
+    has_faults = isinstance(inline_faults, list) or (isinstance(name, str) and name != "")
+    if not has_faults or not isinstance(parameters, Mapping):
         return None  # Structural validation reports this.
     path = (*context.path, "parameters")
     problem_count = len(context.problems.recorded)
     overrides = reject_nulls_and_references(context, path, parameters)
     in_pods = any(step.get(field) for field in POD_TARGET_FIELDS)
-    if isinstance(inline, list):
+    if isinstance(inline_faults, list):
         faults = resolve_fault_list(
-            ValidationContext(context.origin, (*context.path, "faults"), context.problems), inline, in_pods=in_pods
+            ValidationContext(context.origin, (*context.path, "faults"), context.problems),
+            inline_faults,
+            in_pods=in_pods,
         )
     else:
         faults = _look_up_scenario(context, str(name), scenarios)
@@ -142,9 +147,9 @@ def resolve_step_faults(
                 "`calls` without target pods",
                 FieldConflict("targetPods; to target a node, use `proxy` instead"),
             )
-        complete = _validate_parameters(context, path, fault.type, fault_parameters)
-        if complete is not None and check_serializable(context, path, complete):
-            resolved.append(ResolvedFault(fault.type, complete, FAULTS[fault.type].kind == "oneShot"))
+        complete_parameters = _validate_parameters(context, path, fault.type, fault_parameters)
+        if complete_parameters is not None and check_serializable(context, path, complete_parameters):
+            resolved.append(ResolvedFault(fault.type, complete_parameters, FAULTS[fault.type].kind == "oneShot"))
     return tuple(resolved) if len(context.problems.recorded) == problem_count else None
 
 
@@ -163,7 +168,7 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             f"{type_}, which cannot target pods",
             FieldConflict(format_choices(supported_types)),
         )
-    if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods have their own certificates.
+    if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods present their own certificates.
         context.problems.add(
             context.origin,
             path,
@@ -195,7 +200,7 @@ def _look_up_scenario(
         context.origin,
         (*context.path, "scenario"),
         f"the unknown scenario {quote_name(name)}",
-        UnknownReference(tuple(valid_names), "a fault type, a built-in scenario or a ChaosScenario of the same files"),
+        UnknownReference(tuple(valid_names), "a fault type, a built-in scenario or a ChaosScenario in the same files"),
         word=name,
     )
     return None
@@ -206,15 +211,15 @@ def _check_unknown_parameters(
     path: Path,
     parameters: Mapping[str, Any],
     types: list[str],
-    relocated: Mapping[str, str] = MappingProxyType({}),
+    location_hints: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Report parameters that none of the fault types has. `relocated` says where misplaced parameters belong."""
+    """Report parameters that none of the fault types has. `location_hints` says where misplaced ones belong."""
     valid_keys = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
     for key in parameters:
         if key not in valid_keys:
             actual = f"an unknown parameter of {' and '.join(dict.fromkeys(types))}"
-            if key in relocated:
-                context.problems.add(context.origin, (*path, key), actual, UnknownField((), relocated[key]))
+            if key in location_hints:
+                context.problems.add(context.origin, (*path, key), actual, UnknownField((), location_hints[key]))
             else:
                 context.problems.add(context.origin, (*path, key), actual, UnknownField(valid_keys), word=key)
 
@@ -250,7 +255,7 @@ def reject_nulls_and_references(
     Nulls are rejected because an empty `hosts:` would otherwise select every host. They are allowed only inside the
     parameter named by `body_key`, which is sent as it is. Secret references are allowed only in `headers`.
     """
-    accepted: dict[str, Any] = {}
+    accepted_parameters: dict[str, Any] = {}
     for key, value in parameters.items():
         null_paths = find_null_paths(value, (*path, key)) if key != body_key or value is None else ()
         if key != "headers" and _has_secret_reference(value):
@@ -260,8 +265,8 @@ def reject_nulls_and_references(
             for null_path in invalid_paths:
                 context.problems.add(context.origin, null_path, format_value(None), MISSING_VALUE)
         else:
-            accepted[key] = value
-    return accepted
+            accepted_parameters[key] = value
+    return accepted_parameters
 
 
 def _has_secret_reference(value: object) -> bool:

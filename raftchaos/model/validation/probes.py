@@ -1,7 +1,11 @@
 """Validation and resolution of probes, hooks and assertions.
 
-Each probe type has models for `parameters` and `expect`, which validate them and supply the defaults. Further checks
-reject settings with which a probe could never reach a result. A hook is validated and stored like a probe.
+A *probe* is a repeated check of a service's health. A *hook* is an action before or after the faults, and an
+*assertion* is a condition on the whole task. A *stage* is one step of a `search`, which tries a fault at several
+strengths.
+
+Each probe type has models that validate `parameters` and `expect` and supply their defaults. Further checks reject
+settings with which a probe could never reach a result. A hook is validated and stored like a probe.
 
 Assertions are checked against the experiment's probes and steps, to reject those that could never be decided.
 """
@@ -51,18 +55,18 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
     arguments: dict[str, Mapping[str, Any]] = {}
     problem_count = len(context.problems.recorded)
     for section, model_class in (("parameters", probe_type(type_).parameters), ("expect", probe_type(type_).expect)):
-        raw = probe.get(section, {})
+        raw_section = probe.get(section, {})
         path = (*context.path, section)
-        if not isinstance(raw, Mapping):
+        if not isinstance(raw_section, Mapping):
             return None
         body_key = "body" if section == "parameters" else None
         model = parse_model(
-            model_class, reject_nulls_and_references(context, path, raw, body_key), context.report, path
+            model_class, reject_nulls_and_references(context, path, raw_section, body_key), context.report, path
         )
         if model is not None:
             arguments[section] = model.to_document()
             check_serializable(context, path, arguments[section])
-    # A section whose expression failed is missing, but was reported earlier.
+    # A section is missing if one of its expressions failed. That problem was reported earlier.
     is_complete = len(arguments) == 2
     return arguments if is_complete and len(context.problems.recorded) == problem_count else None
 
@@ -98,7 +102,7 @@ def resolve_hook(model: Hook, arguments: ProbeArguments) -> ResolvedHook:
 
 
 def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads: Sequence[str]) -> None:
-    """Check that the load to which a traffic probe refers exists."""
+    """Check that a traffic probe refers to an existing load (requests that raftchaos itself sends)."""
     name = probe.parameters.get("load")
     if probe.type == "traffic" and name is not None and name not in loads:
         violation = UnknownReference(
@@ -110,13 +114,13 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 
 
 def min_stage_seconds(probe: ResolvedProbe) -> float:
-    """Return the shortest step of a search in which this probe can determine whether the service survives."""
+    """Return how long a stage must last for this probe to determine whether the service survives it."""
     # A burst of failures is measured from its first sample to its last, so a margin is added to `hiccup_seconds`.
     return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
 
 
 def check_thresholds(
-    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within: float
+    context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within_seconds: float
 ) -> None:
     """Report timings with which a probe could never reach a result.
 
@@ -155,10 +159,10 @@ def check_thresholds(
         expected = f"a shorter interval, or steps of at least {2 * interval:g} s"
         context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
     recovery_seconds = probe.success_threshold * interval
-    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within:
+    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recover_within_seconds:
         actual = (
             f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
-            f"but recoverWithinSeconds is {recover_within:g} s"
+            f"but recoverWithinSeconds is {recover_within_seconds:g} s"
         )
         context.problems.add(
             context.origin,

@@ -4,7 +4,7 @@ A `when` condition is attached to every resolved step that it governs, and is ev
 
 A step with the field `orchestration` is replaced by all steps of that other, *nested* experiment.
 
-A step targets the Kubernetes pods that it selects itself, or otherwise those that its spec selects.
+A step can select Kubernetes pods itself. If it does not, it inherits the selection of its experiment's spec.
 
 A *raw* step or spec is the document's plain data. A *variant* of a step is its faults at one strength of a `ramp` or
 `search`; any other step has a single variant.
@@ -44,14 +44,14 @@ def iter_step_branches(
     steps: Sequence[Step], variants_by_step: Sequence[list[StepVariant]]
 ) -> Iterator[tuple[UnconditionalStep, list[StepVariant], Condition | None]]:
     """Yield each step, followed by its `else` step if it has one, with its variants and its condition."""
-    remaining = iter(variants_by_step)
+    remaining_variants = iter(variants_by_step)
     index = 0
     for step in steps:
         when = None if step.when is None else Condition(index, step.when, wait_seconds=step.wait_seconds)
-        yield step, (variants := next(remaining)), when
+        yield step, (variants := next(remaining_variants)), when
         index += len(variants)
         if step.else_ is not None and when is not None:
-            yield step.else_, (variants := next(remaining)), replace(when, expected_value=False)
+            yield step.else_, (variants := next(remaining_variants)), replace(when, expected_value=False)
             index += len(variants)
 
 
@@ -87,7 +87,7 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
 
 
 class NestedExperiment(NamedTuple):
-    """An experiment as seen by others that use it as a step."""
+    """The parts of an experiment that another experiment needs in order to use it as a step."""
 
     steps: tuple[ResolvedStep, ...]
     """The experiment's steps. Empty if it is invalid, which is reported where it is defined."""
@@ -99,12 +99,12 @@ NestedExperiments = Mapping[str, NestedExperiment]
 
 
 def as_nested_experiment(spec: Mapping[str, Any], resolved: ResolvedOrchestration | None) -> NestedExperiment:
-    """Return the view of an experiment that others need in order to use it as a step."""
+    """Prepare an experiment for use as a step of other experiments."""
     if resolved is None:
         return NestedExperiment(())
-    forbidden = [key for key in spec if key not in _NESTED_SPEC_FIELDS]
+    forbidden_keys = [key for key in spec if key not in _NESTED_SPEC_FIELDS]
     conditions = ["when"] if any(step.when for step in resolved.steps) else []
-    return NestedExperiment(resolved.steps, ", ".join([*forbidden, *conditions]))
+    return NestedExperiment(resolved.steps, ", ".join([*forbidden_keys, *conditions]))
 
 
 def nested_experiment_names(spec: Mapping[str, Any]) -> set[str]:
@@ -129,7 +129,7 @@ def expand_nested_step(
         return None
     if name not in nested:
         requirement = (
-            "a ChaosOrchestration of the same files" if nested else "an orchestration defined in the same files"
+            "a ChaosOrchestration in the same files" if nested else "an orchestration defined in the same files"
         )
         violation = UnknownReference(tuple(nested), requirement)
         context.problems.add(context.origin, path, f"the unknown orchestration {name}", violation, word=name)
@@ -163,11 +163,9 @@ def check_step_count(context: ValidationContext, count: int) -> None:
 
 def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a raw step with the pod targets of its spec, unless it has its own."""
-    return (
-        step
-        if any(step.get(name) for name in POD_TARGET_FIELDS)
-        else {**step, **{name: spec.get(name) for name in POD_TARGET_FIELDS}}
-    )
+    if any(step.get(name) for name in POD_TARGET_FIELDS):
+        return step
+    return {**step, **{name: spec.get(name) for name in POD_TARGET_FIELDS}}
 
 
 def resolve_pod_rules(step: UnconditionalStep, spec: OrchestrationSpec, namespace: str) -> tuple[PodRule, ...]:
@@ -200,5 +198,5 @@ def check_pod_targets(
             report_conflict(
                 ("steps", index),
                 "a step without pods, while other steps target pods",
-                "pods for each step, or for none",
+                "target pods in every step or in none",
             )

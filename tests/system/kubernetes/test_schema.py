@@ -72,7 +72,10 @@ def test_the_server_keeps_every_bound_of_the_language(world: OperatorDriver) -> 
         ({"targetNodes": {"count": 1, "percent": 1}}, "count or percent, not both"),
         ({"steps": [{"name": "a"}]}, "one of scenario, faults and orchestration"),
         ({"steps": [{**STEP, "faults": [{"type": "latency"}]}]}, "one of scenario, faults and orchestration"),
-        ({"steps": [{**STEP, "ramp": {"parameter": "latencyMs", "from": 2, "to": 2}}]}, "from and to that differ"),
+        (
+            {"steps": [{**STEP, "ramp": {"parameter": "latencyMs", "from": 2, "to": 2}}]},
+            "different values for `from` and `to`",
+        ),
         ({"maxIterations": 0}, "maxIterations"),
         ({"targetServices": [{"name": "a"}], "targetPods": {"selector": {"a": "b"}}}, "not both"),
         ({"targetPods": {"selector": {"a": "b"}, "count": 1, "percent": 1}}, "count or percent, not both"),

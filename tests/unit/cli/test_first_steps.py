@@ -76,7 +76,7 @@ def test_what_is_written_can_be_used_and_is_not_replaced(raftchaos: Callable[...
         ("durationSeconds", "2m", "seconds: write 120"),
         ("durationSeconds", "500ms", "seconds: write 0.5"),
         ("durationSeconds", "2 days", "seconds, without the unit"),
-        ("scenario", "lateny", "of the same files (did you mean latency?)"),
+        ("scenario", "lateny", "in the same files (did you mean latency?)"),
     ],
 )
 def test_one_wrong_value_is_one_line_and_the_command_to_repeat(

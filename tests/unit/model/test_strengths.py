@@ -61,10 +61,14 @@ def test_less_may_be_stronger() -> None:
 @pytest.mark.parametrize(
     ("growth", "changes", "told"),
     [
-        ("search: {parameter: latencyMs, from: 50, to: 50}", {}, "from and to that differ"),
+        ("search: {parameter: latencyMs, from: 50, to: 50}", {}, "different values for `from` and `to`"),
         ("search: {parameter: latencyMs, from: 0, to: 50}", {}, "above 0"),
         ("search: {parameter: latencyMss, from: 5, to: 50}", {}, "latencyMs"),
-        ("search: {parameter: latencyMs, from: 5, to: 50}, parameters: {latencyMs: 7}", {}, "no fixed value for it"),
+        (
+            "search: {parameter: latencyMs, from: 5, to: 50}, parameters: {latencyMs: 7}",
+            {},
+            "no fixed value for this parameter",
+        ),
         ("search: {parameter: latencyMs, from: 5, to: 50}", {"mode": "sequential"}, "parallel"),
         ("search: {parameter: latencyMs, from: 5, to: 50}", {"probe": ""}, "at least one probe"),
         ("search: {parameter: latencyMs, from: 5, to: 9999999}", {}, "600000"),

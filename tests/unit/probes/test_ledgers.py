@@ -260,7 +260,7 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
 @pytest.mark.parametrize(
     ("load", "expected"),
     [
-        ('url: "redis://cache"', "`ledger: {}` together with the url of a store"),
+        ('url: "redis://cache"', "`ledger: {}` and no method, headers or body, because url names a data store"),
         ('url: "redis://cache/orders", ledger: {}', "a URL, such as"),
         ('url: "http://shop/orders", ledger: {read: "http://shop/orders"}', "{record} in url, headers or body"),
         ('url: "http://shop/{record}", ledger: {}', "ledger.read: the URL"),

@@ -15,8 +15,8 @@ _MAX_WORKERS: Final = 256
 class CpuLoadParameters(FaultParameters):
     """Consumes CPU time in separate worker processes.
 
-    If a control group limits the peer's CPU time, a fifth of that time is left unused. In a pod, the workers consume
-    the time that the container's limits allow.
+    If a control group limits the peer's CPU time, the workers leave a fifth of that limit unused. In a pod, the workers
+    consume the time that the container's limits allow.
     """
 
     supports_pods = True

@@ -1,4 +1,4 @@
-"""The `custom` fault: two executables that the peer's operator provides inject and revert the fault."""
+"""The `custom` fault: one executable injects the fault and another reverts it. The peer's operator provides both."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Argument = Annotated[str, Meta(max_length=_MAX_ARGUMENT_LENGTH)] | bool | int | 
 
 
 class CustomParameters(FaultParameters):
-    """Runs the executables `inject` and later `revert` of a plug-in that the peer's operator has allowed.
+    """Runs a plug-in's `inject` executable, and later its `revert`. The peer's operator must allow the plug-in.
 
     No text from the experiment is ever executed. The experiment only names the plug-in and passes values to it.
     """

@@ -1,4 +1,4 @@
-"""The `disk_io_load` fault: worker processes keep the disk that holds a folder busy."""
+"""The `disk_io_load` fault: worker processes keep a disk busy."""
 
 from __future__ import annotations
 

@@ -16,7 +16,8 @@ _MAX_DESCRIPTORS: Final = 1_000_000
 class FileDescriptorsParameters(ProcessSelection):
     """Leaves the selected processes with few or no free file descriptors.
 
-    With `count`, a separate process holds that many of the host's descriptors open instead.
+    If `count` is set, no process is selected. Instead, a separate process holds that many of the host's descriptors
+    open.
     """
 
     leave: Annotated[

@@ -22,9 +22,9 @@ class MemoryPressureParameters(FaultParameters):
     bytes: Annotated[ConsumedBytes | None, "Amount of memory to hold, in bytes, at least 1 MiB."] = None
     percent: Annotated[
         PositivePercent | None,
-        "Amount of memory to hold, in percent, above 0, at most 100. It refers to the machine's memory or, if the "
-        "peer is in a control group with a memory limit, to the nearest such limit. Less is held if other processes "
-        "leave too little.",
+        "Amount of memory to hold, in percent, above 0, at most 100. The percentage refers to the machine's memory or, "
+        "if a control group limits the peer's memory, to the limit of the nearest such group. The fault holds less if "
+        "other processes leave too little memory free.",
     ] = None
 
     def validate(self) -> Violation | None:

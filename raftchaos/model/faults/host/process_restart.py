@@ -33,7 +33,8 @@ class ProcessRestartParameters(ProcessSelection):
     command: Annotated[
         Command | None,
         "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
-        "without a shell. Also select the processes that it restarts, so that they can be counted.",
+        "without a shell. You must also select the processes that the command restarts, so that raftchaos can count "
+        "them.",
     ] = None
     every: EveryParameter = None
 

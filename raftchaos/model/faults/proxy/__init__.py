@@ -17,7 +17,7 @@ EXPLORE: Final = "explore"
 INTERNAL_FAULTS: Final = (EXPLORE,)
 """The types that only raftchaos itself adds to a step. They are not in the catalog, so users cannot name them."""
 ALL_PROXY_FAULTS: Final = tuple(sorted(file.name for file in iter_modules(__path__)))
-"""All fault types that the data plane implements."""
+"""All fault types that proxies implement, including the internal ones."""
 PROXY_FAULTS: Final = tuple(name for name in ALL_PROXY_FAULTS if name not in INTERNAL_FAULTS)
 """The proxy fault types that users can name in documents."""
 

@@ -11,9 +11,9 @@ from raftchaos.model.schema.base import INTERNAL
 class ConnectionRefusedParameters(ConnectionFaultParameters):
     """Closes the port of a proxy, so that new connections are refused. Open connections are not affected.
 
-    The kernel does not report the connections that it refuses. The port therefore stays open until the first client
-    connects. That connection is accepted, counted and reset, as if the server were shutting down. If no client
-    connects, the fault has had no effect.
+    The kernel does not report the connections that it refuses, so a closed port would not show whether any client was
+    affected. The port therefore stays open until the first client connects. That connection is accepted, counted and
+    reset, as if the server were shutting down. If no client connects, the fault has had no effect.
 
     With `probability`, `match` or `sample`, the port stays open and the selected connections are reset.
     """
@@ -21,7 +21,7 @@ class ConnectionRefusedParameters(ConnectionFaultParameters):
     # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
     close_immediately: Annotated[bool, INTERNAL] = False
 
-    # If the proxy stopped listening, connections would go straight to the pod. For pods, use `packet_reject`.
+    # In a pod, connections would bypass a proxy that stops listening. For pods, use `packet_reject` instead.
     supports_pods = False
 
 

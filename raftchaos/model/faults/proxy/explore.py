@@ -1,8 +1,9 @@
 """The internal `explore` fault, which makes proxies take part in a search for weak spots.
 
-The *entry*, the proxy in front of the service, adds a *trial token* to requests: a header value that says which faults
-the request should get. The proxies inject the faults that the token names. `spec.explore` resolves to this fault;
-documents cannot name it directly.
+A *search* (or exploration) tries faults automatically to find *weak spots*, which are minimal sets of faults that break
+a service. The *entry*, the proxy in front of the service, adds a *trial token* to requests: a header value that says
+which faults the request should get. The proxies inject the faults that the token names. `spec.explore` resolves to this
+fault; documents cannot name it directly.
 
 This module also defines which fault types a search can use as *candidates*, the faults that it tries. A candidate is
 either injected into single requests, or is a *global fault*, which affects all requests while it is active.
@@ -27,7 +28,7 @@ GLOBAL_FAULT_TYPES: Final = (
 )
 """The types that can be global faults. This excludes the types that act before a connection is established."""
 BYTE_STREAM_TYPES: Final = ("blackhole", "latency", "reset_peer")
-"""The types that act on the byte stream. If one of them affects all requests, it also affects gRPC calls."""
+"""The types that act on the byte stream. As global faults, they also affect gRPC calls."""
 _SELECTING_PARAMETERS: Final = ("proxy", "calls", "match", "sample", "pulse")
 """The parameters that select traffic. A candidate must not set them, because the search makes that selection."""
 

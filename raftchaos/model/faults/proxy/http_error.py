@@ -54,8 +54,8 @@ class HttpErrorParameters(RequestFaultParameters):
     ] = None
     delay_ms: Annotated[
         Milliseconds,
-        "Delay before the response, in milliseconds, 0 to 600000; default 0. A gateway typically returns 504 "
-        "after about 30000.",
+        "Delay before the response, in milliseconds, 0 to 600000; default 0. A real gateway typically returns 504 "
+        "after about 30000 ms.",
     ] = 0.0
     pattern: Annotated[
         Literal["random", "burst", "sequential"],
@@ -97,7 +97,7 @@ class HttpErrorParameters(RequestFaultParameters):
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Merge the parameters. A step's `statusCode` or `statusCodes` replaces both of the scenario's."""
+        """Merge the parameters. If a step sets `statusCode` or `statusCodes`, drop both from the scenario."""
         status_fields = {"statusCode", "statusCodes"}
         if status_fields & overrides.keys():
             defaults = {key: value for key, value in defaults.items() if key not in status_fields}

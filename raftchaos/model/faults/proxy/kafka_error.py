@@ -73,7 +73,8 @@ class KafkaMatch(ConnectionMatch):
 class KafkaErrorParameters(ConnectionFaultParameters):
     """Rejects requests as a Kafka broker would.
 
-    The broker does not see a rejected request, except with errors that brokers report after writing the records.
+    The broker does not see a rejected request, unless the error is one that real brokers report after writing the
+    records.
     """
 
     error: Annotated[

@@ -38,7 +38,7 @@ _Quantiles = Annotated[
 
 
 class LatencyParameters(ConnectionOrRequestParameters):
-    """Delays the data that flows through a proxy. With an HTTP matcher, only matching exchanges are delayed."""
+    """Delays the data that flows through a proxy. If `match` has HTTP fields, only matching requests are affected."""
 
     latency_ms: Annotated[
         Milliseconds, "Delay in milliseconds, 0 to 600000; default 100. With jitter, this is the mean delay."
@@ -85,7 +85,11 @@ class LatencyParameters(ConnectionOrRequestParameters):
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Merge the parameters. If a step gives the delay in one form, drop the other form from the scenario."""
+        """Merge the parameters.
+
+        The delay has two forms: measured quantiles, or a parametric distribution. If a step uses one form, the
+        scenario's parameters of the other form are dropped.
+        """
         measured_form = {"quantiles"}
         parametric_form = {"latencyMs", "jitterMs", "distribution"}
         for form, other_form in ((measured_form, parametric_form), (parametric_form, measured_form)):

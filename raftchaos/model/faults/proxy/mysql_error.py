@@ -19,7 +19,7 @@ _CLIENT_SIDE_ERRORS: Final = {
     "2006": "reset_peer",
     "2013": "reset_peer",
 }
-"""The error numbers that clients generate when a connection fails, each with the fault that causes it."""
+"""The error numbers that clients generate when a connection fails, each with the fault type that causes it."""
 
 
 def _to_error_name(name_or_number: object) -> object:
@@ -32,9 +32,9 @@ def _to_error_name(name_or_number: object) -> object:
 class MySqlErrorParameters(StatementFaultParameters):
     """Rejects statements as a MySQL or MariaDB server in the given state would.
 
-    With the error `read_only`, queries for the variable `read_only` also report a replica. Connections that use
-    compression, or TLS that the proxy does not terminate (`proxy add --tls`), pass unchanged and make the verdict
-    inconclusive.
+    With the error `read_only`, queries for the variable `read_only` also report that the server is a read-only replica.
+    Connections that use compression, or TLS that the proxy does not terminate (`proxy add --tls`), pass unchanged and
+    make the verdict inconclusive.
     """
 
     error: Annotated[
@@ -42,8 +42,8 @@ class MySqlErrorParameters(StatementFaultParameters):
         Shorthand(_to_error_name),
         "The error, by name or number. read_only (1290, the default): a replica refuses to write; deadlock (1213): "
         "the transaction is rolled back; lock_wait_timeout (1205), interrupted (1317), disk_full (1021): the "
-        "statement fails; too_many_connections (1040): logins fail. Only statements that write fail, unless `match` "
-        "selects others.",
+        "statement fails; too_many_connections (1040): logins fail. Unless `match` selects other statements, only "
+        "writes fail.",
     ] = "read_only"
 
 

@@ -59,8 +59,8 @@ class PostgreSqlErrorParameters(StatementFaultParameters):
         "The error, by name or by SQLSTATE code, such as 25006 or 57P01. read_only_sql_transaction (the default): a "
         "replica refuses to write; serialization_failure, deadlock_detected, lock_not_available, query_canceled, "
         "disk_full: the statement fails; admin_shutdown: the server ends all sessions, including idle ones; "
-        "cannot_connect_now, too_many_connections: the server refuses new sessions. Only statements that write fail, "
-        "unless `match` selects others.",
+        "cannot_connect_now, too_many_connections: the server refuses new sessions. Unless `match` selects other "
+        "statements, only writes fail.",
     ] = "read_only_sql_transaction"
 
 

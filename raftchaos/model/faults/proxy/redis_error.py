@@ -38,7 +38,7 @@ class RedisErrorParameters(ConnectionFaultParameters):
         "The server state to imitate. readonly (the default): a replica refuses to write, as after a failover; "
         "loading: the server has just started; oom: the server is out of memory; clusterdown, tryagain: errors of a "
         "Redis Cluster node; masterdown, noreplicas: the server has lost its master or its replicas; busy: a script "
-        "is running. Unless `match` names commands, only the commands that a real server would reject fail.",
+        "is running. Unless `match` names commands, a command fails only if a real server would reject it.",
     ] = "readonly"
     probability: Annotated[
         Probability, "Share of the matching commands that are rejected, 0 to 1; default 1; 0 rejects none."

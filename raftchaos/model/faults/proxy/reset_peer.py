@@ -19,7 +19,7 @@ class ResetPeerParameters(ConnectionFaultParameters):
     since: Annotated[
         Literal["open", "firstByte"],
         "When afterMs starts counting. open (the default): when the connection opens or the fault begins, whichever "
-        "is later; firstByte: at the connection's first byte after that moment, and this byte is not delivered.",
+        "is later; firstByte: at the connection's first byte after that moment. That byte is not delivered.",
     ] = "open"
     direction: Annotated[
         Direction,

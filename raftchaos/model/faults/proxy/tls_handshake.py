@@ -12,8 +12,9 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 class TlsHandshakeParameters(ConnectionFaultParameters):
     """Presents an invalid certificate to new clients, or delays their handshake.
 
-    Open connections are not affected. A client that accepts the certificate reaches the service. The fault's effect
-    counts the affected `connections` and, among them, those whose client `refused` the certificate.
+    Open connections are not affected. A client that accepts the certificate reaches the service. The fault reports two
+    counters: `connections` is the number of affected connections, and `refused` is the number of those whose client
+    refused the certificate.
     """
 
     problem: Annotated[

@@ -187,7 +187,7 @@ async def test_the_run_says_which_connections_escape(world: World) -> None:
     await fault.inject()
     assert await asyncio.to_thread(status, unknown) == 200
     told = explain_no_effect(None, fault.targets[0], await fault.revert())
-    assert told == "calls may have escaped the fault on 1 connection that the pod had before"
+    assert told == "calls may have escaped the fault on 1 connection that the pod had opened before the fault began"
     assert status(unknown) == 200
 
 
