@@ -1,12 +1,15 @@
 """Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
 
-An assertion has a kind (`claim`), the probe, proxy or load that it is about (`of`), and a limit (`bound`). An assertion
-without enough data remains undecided.
+A *task* is an accepted experiment, and an *assertion* is a claim about how the service behaves during that task. It has
+a `kind`, a `threshold`, and a `subject`: a probe, a proxy, or a *load* (requests that raftchaos generates). An
+assertion without enough data remains undecided. The *baseline* is the time before the first fault.
 
 The samples for an assertion about a proxy count the requests and connections that clients started in each second (see
 `raftchaos.core.evaluation.retry_analysis`). The samples for an assertion about anomalies come from each node's
-*analyst*, the process that detects anomalies. They say how far in time the analyst has got, and how many anomalies
-since the first fault are unexplained.
+*analyst*, the process that detects anomalies. Each gives the time up to which the analyst has examined the metrics, and
+the number of unexplained anomalies since the first fault.
+
+A *write audit* (`AssertionKind.LEDGER`) checks that a load's confirmed writes can still be read after the faults.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, Res
 _MAX_TRANSITIONS: Final = 10_000
 """The number of state changes that are kept for one probe on one node. Later changes are ignored."""
 _ANALYST_TIMEOUT_MS: Final = 80_000
-"""The longest wait for the analysts to examine the last minute under faults."""
+"""The longest wait for the analysts to examine the metrics of the last minute in which faults were active."""
 
 _GOOD = "good"
 _BAD = "bad"
@@ -101,12 +104,11 @@ class AssertionEvaluator:
         return statuses
 
     def awaits_samples(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
-        """Return whether any of the nodes has yet to report on the time until the faults ended."""
+        """Return whether a node has yet to report its results for the period that ended at `faults_ended_ms`."""
         if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):
             return True
-        if now_ms - faults_ended_ms > _ANALYST_TIMEOUT_MS or not any(
-            assertion.kind is AssertionKind.ANOMALIES for assertion in self._assertions
-        ):
+        has_timed_out = now_ms - faults_ended_ms > _ANALYST_TIMEOUT_MS
+        if has_timed_out or not any(assertion.kind is AssertionKind.ANOMALIES for assertion in self._assertions):
             return False
         return bool(self._lagging_nodes(faults_ended_ms, nodes))
 
@@ -150,7 +152,7 @@ class AssertionEvaluator:
         return tuple(results)
 
     def _lagging_nodes(self, faults_ended_ms: int, nodes: Collection[str]) -> list[str]:
-        """Return the nodes whose analysts have not yet examined the time until the faults ended."""
+        """Return the nodes whose analysts have not yet examined the metrics up to `faults_ended_ms`."""
         return [
             node
             for node in nodes
@@ -160,7 +162,9 @@ class AssertionEvaluator:
     def _evaluate_anomalies(
         self, assertion: ResolvedAssertion, period: FaultPeriod, nodes: Collection[str]
     ) -> AssertionFinding:
-        count = sum(sample.counts[0][1] for sample in self._analyst_samples.values())
+        # An analyst reports its unexplained anomalies as the bad count of the sample.
+        count_pairs = [sample.counts[0] for sample in self._analyst_samples.values()]
+        count = sum(unexplained for _, unexplained in count_pairs)
         examples = ((sample.failure, node) for node, sample in self._analyst_samples.items() if sample.failure)
         example, example_node = next(examples, (None, ""))
         anomalies = UnexplainedAnomalies(count, assertion.threshold, example, example_node)
@@ -172,8 +176,8 @@ class AssertionEvaluator:
 
 
 def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -> AssertionFinding:
-    """Evaluate whether a large enough share of a probe's requests was good under the faults."""
-    total = summary.counts_during_faults.asked
+    """Evaluate whether a large enough share of a probe's requests succeeded during the faults."""
+    total = summary.counts_during_faults.asked  # The number of requests.
     if not total:
         return AssertionFinding(NoAnswersDuringFaults(assertion.subject))
     good = total - summary.counts_during_faults.bad
@@ -212,7 +216,8 @@ class _ProbeTransitions:
         else:
             state = _UNKNOWN
         transitions = self._by_node.setdefault(node, [])
-        if (not transitions or transitions[-1][1] != state) and len(transitions) < _MAX_TRANSITIONS:
+        _, last_state = transitions[-1] if transitions else (0, None)
+        if last_state != state and len(transitions) < _MAX_TRANSITIONS:
             transitions.append((sample.at_ms, state))
 
     def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:

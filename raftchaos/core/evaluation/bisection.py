@@ -1,9 +1,9 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
 The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. They share
-`stage.of`, the name of the step that they were generated from. The weakest stage runs first. The stride then doubles
-until a stage breaks the service. Finally, the range between the strongest survived stage and the weakest breaking stage
-is halved until the two are adjacent.
+`stage.search_name`, the name of the step that they were generated from. The weakest stage runs first. The distance to
+the next stage that is tried (the *stride*) then doubles until a stage breaks the service. Finally, the range between
+the strongest survived stage and the weakest breaking stage is halved until the two are adjacent.
 """
 
 from __future__ import annotations
@@ -29,33 +29,38 @@ class Bracket(NamedTuple):
 
 
 def bracket_of(survivals: Sequence[Survival | None]) -> Bracket:
-    """Return the bracket that follows from the result of each stage, which is None if the stage has not run."""
-    breaks = survivals.index(Survival.BROKE) if Survival.BROKE in survivals else len(survivals)
-    survived = (index for index, survival in enumerate(survivals[:breaks]) if survival is Survival.SURVIVED)
-    unclear = survivals.index(Survival.UNCLEAR) if Survival.UNCLEAR in survivals else -1
-    return Bracket(max(survived, default=-1), breaks, unclear)
+    """Return the bracket that follows from the stages' results. A result is None if its stage has not run."""
+    weakest_breaking = survivals.index(Survival.BROKE) if Survival.BROKE in survivals else len(survivals)
+    survived_stages = (
+        index for index, survival in enumerate(survivals[:weakest_breaking]) if survival is Survival.SURVIVED
+    )
+    first_unclear = survivals.index(Survival.UNCLEAR) if Survival.UNCLEAR in survivals else -1
+    return Bracket(max(survived_stages, default=-1), weakest_breaking, first_unclear)
 
 
 def next_stage(survivals: Sequence[Survival | None]) -> int | None:
     """Return the index of the stage to run next, or None if the search is finished."""
-    survives, breaks, unclear = bracket_of(survivals)
-    if unclear >= 0 or breaks - survives <= 1:
+    strongest_survived, weakest_breaking, first_unclear = bracket_of(survivals)
+    if first_unclear >= 0 or weakest_breaking - strongest_survived <= 1:
         return None
-    if breaks < len(survivals):
-        return (survives + breaks) // 2
-    return min(2 * survives + 2, len(survivals) - 1) if survives >= 0 else 0
+    if weakest_breaking < len(survivals):
+        return (strongest_survived + weakest_breaking) // 2
+    if strongest_survived < 0:
+        return 0
+    # No stage has broken the service yet, so the stride doubles: 0, 2, 6, 14 and so on.
+    return min(2 * strongest_survived + 2, len(survivals) - 1)
 
 
-def max_stages_run(stages: int) -> int:
-    """Return the largest number of stages that a search with this many stages can run."""
+def max_stages_run(stage_count: int) -> int:
+    """Return how many of its `stage_count` stages a search runs in the worst case."""
 
-    def stages_run(breaks: int) -> int:
-        survivals: list[Survival | None] = [None] * stages
+    def stages_run(first_breaking: int) -> int:
+        survivals: list[Survival | None] = [None] * stage_count
         while (index := next_stage(survivals)) is not None:
-            survivals[index] = Survival.SURVIVED if index < breaks else Survival.BROKE
-        return stages - survivals.count(None)
+            survivals[index] = Survival.SURVIVED if index < first_breaking else Survival.BROKE
+        return stage_count - survivals.count(None)
 
-    return max(stages_run(breaks) for breaks in range(stages + 1))
+    return max(stages_run(first_breaking) for first_breaking in range(stage_count + 1))
 
 
 def step_order(progress: Progress) -> Iterator[int]:

@@ -1,10 +1,11 @@
 """Find confounders: events other than the intended fault that could explain a breach of a service's objectives.
 
-A breach with a confounder proves nothing about the service. These events are confounders:
+A *breach* is a violation of an objective, a *task* is an accepted experiment, and a *run* is one step of a task on one
+node. A breach with a confounder proves nothing about the service. These events are confounders:
 
-- A peer restarted.
+- The raftchaos process on a node (the *peer*) restarted.
 - A node was lost, drained or removed, or never started its run.
-- A target was overloaded, unless the experiment itself stressed it.
+- A target node was overloaded, unless the experiment's own faults may have caused the overload.
 - Pods became unready because a fault hit the kubelet's probes.
 - Faults of other tasks were active.
 
@@ -64,7 +65,7 @@ def find_confounder(
 ) -> Confounder | None:
     """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
 
-    `runs` are the runs of the fault window that is being evaluated.
+    `runs` are the runs whose effect on the service is being evaluated.
     """
     confounders: list[Confounder] = [
         *_interrupted_runs(runs, since_ms, until_ms),
@@ -79,7 +80,7 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
     """Return the evidence that a proxy fault also hit the kubelet's probes and took pods out of service, or None.
 
     A proxy cannot recognize and exempt probes that use TLS. Clients then encounter missing pods instead of the intended
-    fault, so even a window without a breach proves nothing.
+    fault, so the step proves nothing even if no objective was breached.
     """
     for run in runs:
         step = task.orchestration.steps[run.id.step]
@@ -124,7 +125,8 @@ def _node_problems(
         for incident in node.incidents:
             began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.reason, 0)
             ended_before = 0 < incident.until_ms < since_ms
-            # A problem that began before the faults is no explanation, because the service was healthy despite it.
+            # A problem that began before the faults cannot explain the breach, because the service was healthy despite
+            # that problem.
             if began_afterward or ended_before or incident.since_ms < began_ms:
                 continue
             is_target = name in task.targets

@@ -1,16 +1,18 @@
 """The leader's evaluation of the steady state of all tasks, based on the samples that the nodes send.
 
-A task has three phases: the baseline (`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery
-(`ProbePhase.AFTER`). The planner asks the evaluator three questions: whether the task may proceed (`assess_health`),
-how the service fared in a *fault window*, the time in which one step's faults were active (`window_outcome`), and what
-to record about the whole task (`evaluate`, stored in `Task.judged`).
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task has three phases: the baseline
+(`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery (`ProbePhase.AFTER`). The *planner*, which decides
+what each task does next, asks the evaluator three questions: whether the task may proceed (`assess_health`), how the
+service fared in a *fault window*, the time in which one step's faults were active (`window_outcome`), and what to
+record about the whole task (`evaluate`, stored in `Task.evaluation`).
 
 A *breach* is a violation of a probe's objective, and a *confounder* is an event other than the faults that could
-explain a breach. A *one-shot* fault, such as killing a process, is over at once but has lasting effects.
+explain a breach. A *one-shot* fault, such as killing a process, is over at once but has lasting effects. A *load* is a
+stream of requests that raftchaos itself sends to the service.
 
 A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
-outcome is unclear, for example because the step never became active. The outcome is written to the log as soon as the
-step has ended.
+outcome is unclear, for example because the step never became active. The outcome is written to the replicated log as
+soon as the step has ended.
 
 Each leader creates a new evaluator for its term. The nodes then send all their samples again, so the new leader reaches
 the same conclusions as the old one. All times are in milliseconds on the clock that timestamps the replicated log.
@@ -77,10 +79,10 @@ from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
 MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
-"""The longest wait after the last fault for clients to have as many open connections as before."""
+"""The longest wait after the last fault for clients to reopen the connections that they had before the faults."""
 
 _MIN_ONE_SHOT_MEASUREMENTS: Final = 5
-"""The number of measurements to wait for after a one-shot fault, unless they take too long."""
+"""The number of measurements to wait for after a one-shot fault. The wait is subject to a timeout."""
 _CONFOUNDER_LOOKBACK_MS: Final = 15_000
 """How far before the end of the last fault to search for confounders if the start of a breach is unknown."""
 
@@ -126,11 +128,11 @@ class WindowOutcome(NamedTuple):
 class Evaluator:
     """The interface through which the planner learns about the service of a task.
 
-    This base class has no samples and never reports a problem, which is what a dry run needs.
+    This base class has no samples and never reports a problem. Dry runs use it as it is.
     """
 
     def assess_health(self, task: Task) -> HealthAssessment:
-        """Return what the current health of the service means for the task."""
+        """Return whether the task may proceed, must wait or must end, given the current health of the service."""
         return HealthAssessment()
 
     def window_outcome(self, task: Task, window: FaultWindow) -> WindowOutcome | None:
@@ -298,7 +300,7 @@ class _WindowEvidence:
         )
         seconds = slowest_sample_seconds if has_few_measurements else 0.0
         if not self._monitor.series_in_phase(ProbePhase.AFTER):
-            # No probe watches the recovery, so delayed effects must be seen here.
+            # No probe runs during recovery, so the window must stay open long enough to catch delayed effects.
             return max(seconds, CONFIRMATION_SECONDS)
         return seconds
 
@@ -325,7 +327,7 @@ class SteadyStateEvaluator(Evaluator):
                 self._monitor_for(task).on_sample(now_ms, node, task_sample)
 
     def update(self, now_ms: int, state: ClusterState) -> None:
-        """Process the buffered samples, and set the time and the state to which the planner's next calls refer."""
+        """Process the buffered samples, and store the time and the cluster state for the planner's next calls."""
         self._first_update_ms = self._first_update_ms or now_ms
         self._now_ms = now_ms
         self._state = state
@@ -361,24 +363,23 @@ class SteadyStateEvaluator(Evaluator):
         if phase is ProbePhase.BEFORE:
             return self._assess_baseline(task, phase_start_ms)
         obstacle = self._unobservable_reason(task, ProbePhase.CHAOS)
-        return HealthAssessment(
-            FaultsStillActive(), Explanation.of(ReasonCategory.UNKNOWN, obstacle) if obstacle else None
-        )
+        breach = Explanation.of(ReasonCategory.UNKNOWN, obstacle) if obstacle else None
+        return HealthAssessment(wait_reason=FaultsStillActive(), breach=breach)
 
     def _assess_baseline(self, task: Task, phase_start_ms: int) -> HealthAssessment:
         """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
         monitor = self._monitor_for(task)
         obstacle = self._unobservable_reason(task, ProbePhase.BEFORE)
         statuses = self._statuses(task, ProbePhase.BEFORE) + monitor.assertions.baseline_statuses(self._now_ms)
-        breached = next((status for status in statuses if status.holds is False), None)
+        breached_status = next((status for status in statuses if status.holds is False), None)
         if obstacle:
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, obstacle))
-        if breached and not breached.is_measurable:
-            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, breached.observation))
-        if breached:
+        if breached_status and not breached_status.is_measurable:
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, breached_status.observation))
+        if breached_status:
             confounder = self._find_confounder(task, (), max(phase_start_ms, task.submitted_ms))
             return HealthAssessment(
-                breach=Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, breached.observation, confounder)
+                breach=Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, breached_status.observation, confounder)
             )
         wait_reason = next((status.observation for status in statuses if not status.holds), None)
         if not wait_reason:
@@ -399,8 +400,8 @@ class SteadyStateEvaluator(Evaluator):
                 self._now_ms, unevaluated_windows(Progress(task, self._state.runs_of(task.id))), window.end_ms
             )
         evidence = _WindowEvidence(monitor, window, self._now_ms)
-        if breached := self._outcome_if_breached(task, window, evidence):
-            return breached
+        if breach_outcome := self._outcome_if_breached(task, window, evidence):
+            return breach_outcome
         if not window.has_ended:
             return None
         if not window.intervals:
@@ -461,8 +462,9 @@ class SteadyStateEvaluator(Evaluator):
     def evaluate(self, task: Task) -> Evaluation:
         """Return the evaluation that is stored with the task.
 
-        The planner stores it twice: when the last fault has been reverted, and when the task ends. The results under
-        the faults are thus safe in the log even if the node that measured them is lost during recovery.
+        The planner stores the evaluation twice: when the last fault has been reverted, and when the task ends. The
+        first write preserves the results measured during the faults, in case the measuring node is lost during
+        recovery.
         """
         monitor = self._monitor_for(task)
         runs = self._state.runs_of(task.id)
@@ -603,7 +605,10 @@ class SteadyStateEvaluator(Evaluator):
         return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]
 
     def _unobservable_reason(self, task: Task, phase: ProbePhase) -> Observation | None:
-        """Return why the service cannot be observed, or None if it can or if another probe already sees it failing."""
+        """Return why a probe cannot observe the service, or None if all probes can.
+
+        During the faults, the result is also None if a working probe already reports that the service is not healthy.
+        """
         assignments = zip(
             self._monitor_for(task).probe_series,
             self._probe_assignment.nodes_by_probe(task, self._state.nodes),
@@ -622,9 +627,8 @@ class SteadyStateEvaluator(Evaluator):
     def _clients_reconnected(self, task: Task) -> bool:
         """Return whether the clients have reopened all their connections, or the wait has timed out."""
         faults_ended_ms = task.recovering_since_ms or self._now_ms
-        return self._now_ms - faults_ended_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000 or self._clients[""].has_reconnected(
-            task.started_ms, faults_ended_ms
-        )
+        has_timed_out = self._now_ms - faults_ended_ms >= MAX_RECONNECT_WAIT_SECONDS * 1000
+        return has_timed_out or self._clients[""].has_reconnected(task.started_ms, faults_ended_ms)
 
     # ---- Helpers
 
@@ -648,11 +652,14 @@ class SteadyStateEvaluator(Evaluator):
 
 
 def _summarize_probe(
-    series: ProbeSeries, stored: Iterable[StoredProbeSummary], runs: Iterable[Run], overall_counts: CountsUnderFaults
+    series: ProbeSeries,
+    stored_summaries: Iterable[StoredProbeSummary],
+    runs: Iterable[Run],
+    overall_counts: CountsUnderFaults,
 ) -> StoredProbeSummary:
     """Return the summary of a probe that is stored in the log, updated with its current counts and response times."""
     name = series.probe.name
-    previous = next((summary for summary in stored if summary.name == name), StoredProbeSummary(name))
+    previous = next((summary for summary in stored_summaries if summary.name == name), StoredProbeSummary(name))
     times_before, times_during, times_after = response_times(series.response_times, runs)
     return replace(
         previous,
@@ -669,7 +676,7 @@ def _summarize_probe(
 
 
 def _counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsUnderFaults:
-    """Return the counts of a probe in a window, taken from the objective and vantage point with the most errors."""
+    """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
     all_stats = (objective.reported_stats for objective in series.objectives_in(window))
     worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
     outage = worst.longest_outage(now_ms)
@@ -679,6 +686,9 @@ def _counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> 
 def _keep_decided(
     stored: tuple[StoredAssertionResult, ...], current: tuple[StoredAssertionResult, ...]
 ) -> tuple[StoredAssertionResult, ...]:
-    """Return the current results, but keep a decided stored result if a lost node has made the current one unknown."""
+    """Return the current assertion results, using the stored result for any that was decided and is now unknown.
+
+    A result becomes unknown again if the node that measured it is lost.
+    """
     pairs = zip(stored or current, current, strict=True)
     return tuple(old if new.held is None and old.held is not None else new for old, new in pairs)

@@ -1,7 +1,10 @@
 """Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict.
 
-A probe's summary has two sets of counts: `under` covers only the time in which faults were active, and `whole` covers
-all the time since the first fault. In both, `asked` is the number of requests.
+An *exposure* says which faults were active, where, and for how long. A *run* is one step of an experiment on one node.
+A *one-shot* fault, such as killing a process, has no duration.
+
+A probe's summary has two sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers
+the time between and after the faults. In both, the field `asked` is the number of requests.
 """
 
 from __future__ import annotations
@@ -29,7 +32,8 @@ from raftchaos.model.state.resolved import ProbePhase, ResolvedStep
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 
-# The errors outside the faults are worth reporting if they exceed those under the faults by one of these margins.
+# Errors outside the faults are reported only if including them raises the error count or the longest outage by at least
+# these margins.
 _ERROR_FACTOR: Final = 1.5
 _ERROR_MARGIN: Final = 2
 _OUTAGE_MARGIN_MS: Final = 3_000
@@ -65,17 +69,17 @@ def summarize_faults(
     ]
     if not probes_with_results:
         return NoProbeRanDuringFaults(exposure)
-    worst = max(
+    worst_summary = max(
         probes_with_results, key=lambda summary: (summary.counts_during_faults.bad, summary.counts_during_faults.asked)
     )
     return FaultsSurvived(
         exposure,
-        worst.name,
-        is_traffic=probes[worst.name].type == "traffic",
-        total=worst.counts_during_faults.asked,
-        wrong=worst.counts_during_faults.bad,
-        longest_outage_ms=worst.counts_during_faults.outage_ms,
-        tolerated_outage_seconds=probes[worst.name].hiccup_seconds,
+        worst_summary.name,
+        is_traffic=probes[worst_summary.name].type == "traffic",
+        total=worst_summary.counts_during_faults.asked,
+        wrong=worst_summary.counts_during_faults.bad,
+        longest_outage_ms=worst_summary.counts_during_faults.outage_ms,
+        tolerated_outage_seconds=probes[worst_summary.name].hiccup_seconds,
     )
 
 
@@ -88,9 +92,13 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
     )
     if worst is None:
         return None
-    more_errors = worst.counts_since_first_fault.bad >= _ERROR_FACTOR * worst.counts_during_faults.bad + _ERROR_MARGIN
-    longer_outage = worst.counts_since_first_fault.outage_ms >= worst.counts_during_faults.outage_ms + _OUTAGE_MARGIN_MS
-    if more_errors or longer_outage:
+    has_more_errors = (
+        worst.counts_since_first_fault.bad >= _ERROR_FACTOR * worst.counts_during_faults.bad + _ERROR_MARGIN
+    )
+    has_longer_outage = (
+        worst.counts_since_first_fault.outage_ms >= worst.counts_during_faults.outage_ms + _OUTAGE_MARGIN_MS
+    )
+    if has_more_errors or has_longer_outage:
         return ErrorsOutsideFaults(
             worst.name,
             worst.counts_since_first_fault.asked,
@@ -106,7 +114,7 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
     if fault_types == [EXPLORE]:
         return SearchExposure(duration_ms)
     # The proxies come from the parameters, because a finished run no longer has its targets.
-    common = step.faults[0].common
+    common = step.faults[0].common  # The parameters that every type of fault has.
     proxies = (common.calls,) if common.calls else common.proxies
     if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
         return ProxyFaultExposure(fault_types[0], NameSample.from_names(sorted(proxies)), duration_ms)

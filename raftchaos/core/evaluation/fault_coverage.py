@@ -12,7 +12,7 @@ from raftchaos.model.catalog_text import unreadable_connections
 from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnreadable, Resource
 
 _REQUIRED_SHARE: Final = 0.9
-"""The share of the requested amount that counts as all of it."""
+"""A fault that reaches this share of the requested amount counts as having reached its full strength."""
 _REQUIRED_SHARE_IF_CONTENDED: Final = 0.5
 """The required share for a fault that competes with the service for a resource, and so gets only part of it."""
 _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
@@ -25,10 +25,12 @@ _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
 
 
 def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:
-    """Return how a fault of this type fell short in one run, or None if it was strong enough.
+    """Return how a fault of this type fell short on one node, or None if it was strong enough.
 
-    A fault falls short if it skipped connections whose traffic it could not read, or if the amount that it achieved
-    (the counter `reached`) is clearly below the requested amount (the counter `asked`).
+    `effect` holds the counters that the fault reported.
+
+    A fault falls short if it skipped connections whose traffic it could not read. It also falls short if the achieved
+    amount (the counter `reached`) is clearly below the requested amount (the counter `asked`).
     """
     if counts := unreadable_connections(effect):
         return ConnectionsUnreadable(counts)

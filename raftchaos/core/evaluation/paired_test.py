@@ -1,10 +1,11 @@
 """Anytime-valid tests of whether a set of faults breaks a service or is harmless ("holds").
 
-The tests use testing by betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of
-factors whose expectation is at most 1 under the null hypothesis. By Ville's inequality, the probability that the
-e-value ever reaches 1/r is at most r, so a test may be evaluated after every observation.
+The tests belong to an *exploration*, the automatic search for sets of faults that break a service. They use testing by
+betting (Ramdas, Grünwald, Vovk and Shafer, 2023). Each keeps an *e-value*: a product of factors whose expectation is at
+most 1 under the null hypothesis. By Ville's inequality, the probability that the e-value ever reaches 1/r is at most r,
+so a test may be evaluated after every observation.
 
-- The *paired test* shows that a set of faults fails more requests than each subset with one fault less.
+- The *paired test* shows that a set of faults fails more requests than each subset that lacks one of the faults.
 - The *randomization test* shows that a global fault, which affects all requests, breaks the service by itself.
 - The *hold test* shows that the failure rate of the requests affected by a set is below `MAX_TOLERATED_FAILURE_SHARE`.
 
@@ -22,7 +23,7 @@ from msgspec import Struct
 from raftchaos.model.explore.findings import ALPHA, MAX_TOLERATED_FAILURE_SHARE
 
 BET_FRACTIONS: Final = (0.35, 0.95)
-"""The bet fractions of a paired test, mixed equally. The first tolerates noise; the second is fast without noise."""
+"""The two equally weighted bet sizes of a paired test. The low one tolerates noise; the high one decides faster."""
 _ALPHA_SPENDING_SPREAD: Final = 8
 """The number of initial tests that share the first half of the error budget."""
 _MAX_BLOCKS: Final = 300
@@ -48,11 +49,11 @@ SUCCESS_FACTOR: Final = 1 + _HOLD_BET_FRACTION * MAX_TOLERATED_FAILURE_SHARE / (
 def rejection_threshold(test_number: int) -> float:
     """Return the e-value at which a sequential test rejects its null hypothesis.
 
-    The thresholds spend the search's error budget over an unbounded number of tests (alpha spending), so that the
+    The thresholds spend the exploration's error budget over an unbounded number of tests (alpha spending), so that the
     probability of any false finding is at most `ALPHA`.
 
     Args:
-        test_number: Position of the test within the search, starting at 1.
+        test_number: Position of the test within the exploration, starting at 1.
     """
     spread = _ALPHA_SPENDING_SPREAD
     return (test_number + spread) * (test_number + spread - 1) / spread / ALPHA
@@ -82,13 +83,13 @@ class PairedSequentialTest(Struct, array_like=True):
         e_values = [[1 / len(BET_FRACTIONS)] * len(BET_FRACTIONS) for _ in range(subset_count)]
         return cls(rejection_threshold(test_number), tolerance, e_values)
 
-    def observe(self, set_failed: bool, subsets_failed: Sequence[bool], *, touched: bool = True) -> None:
+    def observe(self, set_failed: bool, subsets_failed: Sequence[bool], *, reached_all_faults: bool = True) -> None:
         """Update the test with the outcomes of one block.
 
         Args:
             set_failed: Whether the request with the full set failed.
             subsets_failed: Whether the request with each subset failed.
-            touched: Whether the request with the full set reached the proxies of all its faults.
+            reached_all_faults: Whether the request with the full set reached the proxies of all its faults.
         """
         self.blocks += 1
         for components, subset_failed in zip(self.e_values, subsets_failed, strict=True):
@@ -98,7 +99,7 @@ class PairedSequentialTest(Struct, array_like=True):
         elif set_failed:
             self.futility_score = min(_MAX_FUTILITY_SCORE, self.futility_score + _SET_FAILED_REWARD)
         else:
-            self.futility_score -= _SET_PASSED_PENALTY if touched else _SET_NOT_REACHED_PENALTY
+            self.futility_score -= _SET_PASSED_PENALTY if reached_all_faults else _SET_NOT_REACHED_PENALTY
 
     def interrupt(self) -> None:
         """Account for blocks in flight whose outcomes will never be known.
@@ -132,7 +133,7 @@ class PairedSequentialTest(Struct, array_like=True):
 
     @property
     def min_remaining_blocks(self) -> int:
-        """The number of further blocks that significance takes in the best case, up to `_MAX_LOOKAHEAD_BLOCKS`."""
+        """The fewest further blocks with which the test can become significant, up to `_MAX_LOOKAHEAD_BLOCKS`."""
         e_values = self.e_values
         for blocks in range(_MAX_LOOKAHEAD_BLOCKS):
             if min(map(sum, e_values)) >= self.threshold:

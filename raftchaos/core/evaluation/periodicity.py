@@ -1,7 +1,8 @@
 """Detect a service that fails at regular intervals, with or without faults.
 
-A short healthy baseline cannot rule out periodic outages, because it may fall between two of them. The time after the
-last fault decides: if the outages continue with the same period, the faults did not cause them.
+A short healthy period before the faults cannot rule out periodic outages, because it may fall between two outages. The
+time after the last fault settles the question: if the outages continue with the same period, the faults did not cause
+them.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ from raftchaos.core.evaluation.window_stats import Measurement
 _MAX_PERIOD_RATIO: Final = 1.25
 """Outages count as periodic if the longest time between them is at most this multiple of the shortest."""
 _MIN_OUTAGES_AFTER_FAULTS: Final = 2
-"""The number of outages after the last fault that prove another cause. The first may still be an aftereffect."""
+"""The number of outages after the last fault that are needed to show that the faults were not the cause.
+
+A single outage may still be an aftereffect of the faults.
+"""
 
 
 class Periodicity(NamedTuple):

@@ -45,7 +45,7 @@ _HISTORY_MS: Final = 300_000
 _AGGREGATION_DELAY_MS: Final = 2_000
 """The wait for all nodes to report a second of traffic. Samples that arrive later are added to the next second."""
 _STALL_WAIT_MS: Final = 12_000
-"""How long after a fault to wait for its stalled requests. If none is answered by then, none is expected to be."""
+"""The wait for stalled requests after a fault. If none is answered by then, they are assumed to have failed."""
 _STRAGGLER_TIMEOUT_MS: Final = 35_000
 """The time after a fault by which all of its requests have ended. Clients rarely wait for more than 30 seconds."""
 _NO_TRAFFIC_SECONDS: Final = 60.0
@@ -141,11 +141,9 @@ class ProbeSeries(ABC):
         The result is None if there is no pattern, or if the history no longer reaches back to the baseline.
         """
         history = [measurements[0] for vantage, measurements in self._recent if vantage == self._recent[-1][0]]
-        return (
-            detect_periodicity(history, faults_ended_ms)
-            if history and history[0].begin_ms < self._first_fault_ms
-            else None
-        )
+        if not history or history[0].begin_ms >= self._first_fault_ms:
+            return None
+        return detect_periodicity(history, faults_ended_ms)
 
     def objectives_in(self, window: FaultWindow) -> list[Objective]:
         """Return the objectives of all vantage points in a window, or empty objectives if it has no measurements."""
@@ -153,7 +151,7 @@ class ProbeSeries(ABC):
         return [objective for objectives in matching for objective in objectives] or self._new_objectives()
 
     def replay(self, window: FaultWindow) -> list[Objective]:
-        """Return new objectives that have evaluated the recent history against a window that was not tracked."""
+        """Evaluate the recent measurements against a window that was not tracked, and return the new objectives."""
         by_window: _ObjectivesByWindow = {}
         for vantage, measurements in self._recent:
             self._assign_to_window(by_window, window, vantage, measurements)
@@ -167,7 +165,7 @@ class ProbeSeries(ABC):
         }
 
     def _record(self, vantage: str, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
-        """Record the measurements of one sample, of which there is one for each objective."""
+        """Record the measurements of one sample. There is one measurement for each objective."""
         begin_ms = measurements[0].begin_ms
         self._recent.append((vantage, measurements))
         if begin_ms < self._first_fault_ms:
@@ -216,7 +214,7 @@ class ProbeSeries(ABC):
                 objective.observe(measurement)
 
     def _objectives_with_baseline(self, vantage: str) -> list[Objective]:
-        """Return new objectives. Once the first fault has begun, they are given the baseline."""
+        """Return new objectives, initialized with the baseline measurements if the first fault has begun."""
         objectives = self._new_objectives()
         if self._first_fault_ms < MAX_INT64:
             candidates = self._baseline.get(vantage, ())
@@ -292,10 +290,12 @@ class PolledSeries(ProbeSeries):
 class TrafficSeries(ProbeSeries):
     """The series of a traffic probe. The samples of all nodes are summed per second and processed in order.
 
-    A request is counted once, when it ends. If it was sent under a fault and fails afterward, it counts for that fault.
+    A request is counted once, when it ends. A *straggler* is a request that was sent during a fault and ends after the
+    fault. If a straggler fails, the failure counts for that fault.
 
-    A second is *stalled* if requests only waited or piled up in it. The responses that follow decide whether it was an
-    outage: if the clients eventually gave up, they were not served from the first stalled second on.
+    A second is *stalled* if requests were waiting and none ended, or if pending requests piled up. Later responses show
+    whether the stall was an outage: if the clients eventually gave up, they were not served from the first stalled
+    second on.
     """
 
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
@@ -320,7 +320,7 @@ class TrafficSeries(ProbeSeries):
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
         if now_ms - self._first_sample_ms < _AGGREGATION_DELAY_MS:
-            # Otherwise the backlog of the first node to report would be processed without that of the others.
+            # Wait for the other nodes, so that the first node's buffered samples are not processed alone.
             return
         complete_until_ms = max(now_ms - _AGGREGATION_DELAY_MS, until_ms + 999)
         for second in sorted(second for second in self._unprocessed if 1000 * second <= complete_until_ms):
@@ -341,9 +341,8 @@ class TrafficSeries(ProbeSeries):
                         objective.observe_partial(failures)
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
-        if (
-            now_ms - max(self._last_traffic_ms, self._first_sample_ms, self._phase_start_ms)
-        ) / 1000 < _NO_TRAFFIC_SECONDS or not self._first_sample_ms:
+        quiet_since_ms = max(self._last_traffic_ms, self._first_sample_ms, self._phase_start_ms)
+        if (now_ms - quiet_since_ms) / 1000 < _NO_TRAFFIC_SECONDS or not self._first_sample_ms:
             return None
         return NoTrafficToObserve(
             self.probe.name, _NO_TRAFFIC_SECONDS, from_load=bool(self.probe.parameters.get("load"))
@@ -376,18 +375,25 @@ class TrafficSeries(ProbeSeries):
         carried_over = self._stragglers.pending.requests
         begin_ms = 1000 * (second - 1)
         end_ms = 1000 * second
-        for window, ended, max_bad in self._stragglers.observe(end_ms, sample, windows):
+        for window, ended_stragglers, max_bad in self._stragglers.observe(end_ms, sample, windows):
             failed = min(sample.failed, max_bad)
             for objective, (_, bad) in zip(
                 self._get_or_create_objectives(self._by_window, window, ""), sample.counts, strict=True
             ):
                 objective.observe_partial(
-                    Measurement(begin_ms, end_ms, ended, min(bad, max_bad), failed=failed, carried_over=ended)
+                    Measurement(
+                        begin_ms,
+                        end_ms,
+                        ended_stragglers,
+                        min(bad, max_bad),
+                        failed=failed,
+                        carried_over=ended_stragglers,
+                    )
                 )
 
-        completed, _ = sample.counts[0]
+        completed_requests, _ = sample.counts[0]
         has_errors = any(bad for _, bad in sample.counts)
-        is_piling_up = sample.pending_requests.requests > 2 * carried_over + completed and not has_errors
+        is_piling_up = sample.pending_requests.requests > 2 * carried_over + completed_requests and not has_errors
         if sample.is_stalled or is_piling_up:
             self._stalled_seconds.append(second)
             self._last_traffic_ms = end_ms
@@ -405,7 +411,7 @@ class TrafficSeries(ProbeSeries):
             )
             for total, bad in sample.counts
         )
-        if completed:
+        if completed_requests:
             self._last_traffic_ms = end_ms
             outcomes = measurements
             stall_ms = 1000 * len(self._stalled_seconds)
@@ -421,15 +427,19 @@ class TrafficSeries(ProbeSeries):
         """Record the stalled seconds as served or not, according to how their requests ended for each objective."""
         stalled_seconds = self._stalled_seconds
         self._stalled_seconds = []
-        first = outcomes[0]
+        first_outcome = outcomes[0]
         for second in stalled_seconds:
             begin_ms = 1000 * (second - 1)
             end_ms = 1000 * second
-            bad = Measurement(begin_ms, end_ms, total=1, bad=1, is_pending=True)
-            good = Measurement(
-                begin_ms, max(end_ms, first.end_ms), min(1, first.total), slowest_ms=first.slowest_ms, is_pending=True
+            bad_second = Measurement(begin_ms, end_ms, total=1, bad=1, is_pending=True)
+            good_second = Measurement(
+                begin_ms,
+                max(end_ms, first_outcome.end_ms),
+                min(1, first_outcome.total),
+                slowest_ms=first_outcome.slowest_ms,
+                is_pending=True,
             )
-            self._record("", tuple(good if outcome.is_served else bad for outcome in outcomes), windows)
+            self._record("", tuple(good_second if outcome.is_served else bad_second for outcome in outcomes), windows)
 
 
 def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:

@@ -2,6 +2,9 @@
 
 A service has recovered if all probes are healthy again within `recoverWithinSeconds`, and remain healthy for
 `CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
+
+A *breach* is proof that the service violated an objective. A *task* is an accepted experiment, and a *run* is one of
+its steps on one node. A run of a one-shot fault lasts until the target is serving again, or until the run times out.
 """
 
 from __future__ import annotations
@@ -34,9 +37,9 @@ Connection pools and load balancers often fail once more, when they retry a conn
 """
 
 _MAX_SAMPLING_SECONDS: Final = 180.0
-"""The longest wait for further samples while they may still change the result."""
+"""The longest wait for further probe results that may still change the outcome."""
 _RUN_DURATION_TOLERANCE_MS: Final = 400
-"""The time by which a run may appear shorter in the log than it was."""
+"""The time by which a run may appear shorter in the replicated log than it really was."""
 
 
 class Recovery(NamedTuple):
@@ -51,7 +54,7 @@ class Recovery(NamedTuple):
     recovered_ms: int | None = None
     """The time from the end of the faults to the recovery, if the service recovered in time."""
     breach_interval: tuple[int, int] = (0, 0)
-    """The start and end of the period on which the breach rests."""
+    """The start and end of the period in which the breach was observed, in milliseconds."""
     periodic_outage: PeriodicOutage | None = None
     """The evidence that the service also fails without faults."""
 
@@ -71,19 +74,21 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
     unmet_statuses = [status for status in statuses if not status.holds]
     late_statuses = [status for status in statuses if status.last_unhealthy_ms - faults_ended_ms > limit_seconds * 1000]
     if unmet_statuses:
-        breached = [status for status in unmet_statuses if status.holds is False and status in late_statuses]
-        worst = breached[0] if breached else unmet_statuses[0]
-        grace_seconds = slowest_probe_seconds(task) if breached else decision_timeout_seconds(task, unmet_statuses)
+        breached_statuses = [status for status in unmet_statuses if status.holds is False and status in late_statuses]
+        worst_status = breached_statuses[0] if breached_statuses else unmet_statuses[0]
+        grace_seconds = (
+            slowest_probe_seconds(task) if breached_statuses else decision_timeout_seconds(task, unmet_statuses)
+        )
         if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
             return Recovery(is_decided=False)
-        assert worst.observation is not None  # Only a met objective lacks an observation.
-        if breached:
+        assert worst_status.observation is not None  # Only a met objective lacks an observation.
+        if breached_statuses:
             return Recovery(
                 is_decided=True,
-                breach=NotRecovered(limit_seconds, worst.observation),
-                breach_interval=worst.breach_interval,
+                breach=NotRecovered(limit_seconds, worst_status.observation),
+                breach_interval=worst_status.breach_interval,
             )
-        return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst.observation))
+        return Recovery(is_decided=True, inconclusive=RecoveryUnknown(limit_seconds, worst_status.observation))
 
     recovered_ms = max([faults_ended_ms, *(status.healthy_since_ms for status in statuses)]) - faults_ended_ms
     if now_ms - faults_ended_ms - recovered_ms < CONFIRMATION_SECONDS * 1000:

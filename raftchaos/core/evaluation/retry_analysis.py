@@ -1,7 +1,8 @@
 """Detect retry storms and circuit breakers from the rate of requests that reach a proxy.
 
-The rate under the faults is compared with the proxy's own baseline, so requests do not have to be marked. A higher rate
-means that clients retry. A pause without any request means that their circuit breaker has opened.
+The rate under the faults is compared with the *baseline*, the rate at the same proxy before the first fault, so retries
+do not have to be recognized individually. A higher rate means that clients retry. A pause without any request means
+that their circuit breaker has opened.
 """
 
 from __future__ import annotations
@@ -36,11 +37,14 @@ _MIN_BASELINE_SECONDS: Final = 5
 _BASELINE_TIMEOUT_MS: Final = 60_000
 """The longest wait for a sufficient baseline."""
 _MIN_EVIDENCE_SECONDS: Final = 3
-"""The shortest pause, and the shortest time under faults, from which anything is concluded."""
+"""The minimum length that a pause, or the time under faults, must have to count as evidence."""
 _MIN_MISSED_REQUESTS: Final = 5
-"""The fewest requests that a pause must have missed at the usual rate. Under 1% of such pauses occur by chance."""
+"""A pause counts only if at least this many requests would have arrived during it at the usual rate.
+
+The probability that a pause of this length occurs by chance is below 1%.
+"""
 MAX_BREAKER_PAUSE_SECONDS: Final = 5
-"""The longest pause that the circuit breaker test looks for. Traffic that needs a longer one is too sparse to test."""
+"""The longest pause that the circuit breaker test looks for. Sparser traffic cannot be tested."""
 
 
 class AssertionFinding(NamedTuple):
@@ -144,7 +148,8 @@ class RequestRateSeries:
     def _baseline_rates(self, period: FaultPeriod) -> Sequence[int]:
         """Return the rate in each second before the first fault.
 
-        The ramp-up of a load is omitted, as are the first and the last second, which may be incomplete.
+        The seconds in which the traffic was still ramping up are omitted. So are the first and the last second, which
+        may be incomplete.
         """
         last_second = period.start_ms // 1000 - 1
         rates = [max(counts) for second, counts in sorted(self._counts_by_second.items()) if second < last_second]

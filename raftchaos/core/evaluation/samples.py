@@ -1,6 +1,7 @@
 """Samples: the results of probes that nodes send to the leader, and the messages that carry them.
 
-The leader evaluates the samples in `raftchaos.core.evaluation.evaluator`.
+A *probe* is a repeated check of a service, and a *task* is an accepted experiment. The leader evaluates the samples in
+`raftchaos.core.evaluation.evaluator`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,11 @@ class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
 
 
 class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
-    """The source for client traffic: a task's generated load or, if there is no task, a node's proxied requests."""
+    """The source of samples that count the requests of the service's clients.
+
+    If the sample belongs to a task, these are the requests that raftchaos generates for that task. Otherwise, they are
+    the requests that pass through the node's proxies.
+    """
 
 
 SampleSource = ProbeSource | AssertionSource | ClientTrafficSource
@@ -49,7 +54,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     failure: ProbeFailure | None = None
     """Why the probe failed or could not be run; None if it passed."""
     value: Finite | None = None
-    """The numeric value of the probe's response, which conditions can refer to."""
+    """The numeric value of the probe's response, which the conditions of later steps can refer to."""
     duration_ms: Count = 0
     """The response time. For traffic, the longest response time in the second."""
     pending_requests: PendingRequests = _NO_PENDING_REQUESTS
@@ -57,12 +62,13 @@ class ProbeSample(Record, frozen=True, array_like=True):
     failed: Count = 0
     """For traffic, the number of failed requests, regardless of the objectives."""
     write_audit: WriteAuditStatus | None = None
-    """For the write audit of a load, its current status."""
+    """For a write audit (the check that confirmed writes can still be read), the audit's current status."""
 
     @property
     def is_stalled(self) -> bool:
         """Whether no request ended in this second of traffic, although one had waited for at least a second."""
-        return not self.counts[0][0] and self.pending_requests.oldest_age_seconds >= HUNG_AFTER_SECONDS
+        ended_requests, _ = self.counts[0]
+        return not ended_requests and self.pending_requests.oldest_age_seconds >= HUNG_AFTER_SECONDS
 
 
 class TaskSample(Record, frozen=True, array_like=True):
@@ -78,16 +84,18 @@ class SampleBatch(PeerMessage, frozen=True):
     """The message in which a node sends samples to the leader."""
 
     incarnation: Count
-    """The number that identifies the current start of the sending peer."""
+    """The number that distinguishes the sender's current process from those before a restart."""
     first_sequence_number: Count
-    """The sequence number of the first sample. Numbering restarts at 1 whenever the peer starts."""
+    """The sequence number of the first sample. Numbering restarts at 1 whenever the sender restarts."""
     samples: tuple[TaskSample, ...]
     """The samples, in the order of their sequence numbers."""
 
 
 class SampleAck(PeerMessage, frozen=True):
-    """The leader's acknowledgment that it has received a node's samples up to the sequence number `last_sequence_number`."""
+    """The leader's acknowledgment that it has received a node's samples up to `last_sequence_number`."""
 
     term: Count
+    """The leader's Raft term."""
     incarnation: Count
+    """The `incarnation` of the acknowledged `SampleBatch`."""
     last_sequence_number: Count

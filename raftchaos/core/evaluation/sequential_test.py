@@ -26,7 +26,7 @@ BET_FRACTIONS: Final = (0.05, 0.3, 0.9)
 FULL_WEIGHT_REQUESTS: Final = 5
 """The number of requests at which a second has its full weight. Seconds with fewer requests count less."""
 RESERVE_SPENDING_BLOCKS: Final = 100
-"""Controls how slowly the reserve is spent: block n receives 1 / (this constant + n) of the remainder."""
+"""Controls how slowly the reserve is spent: block n receives 1 / (this constant + n) of what is left."""
 _FAST_BETTOR_CAPITAL: Final = 0.5
 """The initial capital of the fast bettor, which bets on a breach that is present from the first second."""
 _INITIAL_RESERVE_FRACTION: Final = 0.2
@@ -74,7 +74,8 @@ class SequentialBreachTest:
     def observe(self, requests: float, bad: float) -> bool:
         """Record one second of traffic, and return whether the null hypothesis has been rejected."""
         if not self.rejected:
-            self.rejected = self._update_e_value(requests, bad / requests if requests else 0.0) >= 1 / self._alpha
+            bad_share = bad / requests if requests else 0.0
+            self.rejected = self._update_e_value(requests, bad_share) >= 1 / self._alpha
         return self.rejected
 
     def _update_e_value(self, requests: float, bad_share: float) -> float:
@@ -117,8 +118,9 @@ class SequentialBreachTest:
 class _FastBettor:
     """A bettor that reinvests its gains every second, at the largest of the `BET_FRACTIONS`.
 
-    The gains of its best `burst_seconds - 1` consecutive seconds are disregarded. It therefore tolerates one burst of
-    `burst_seconds`, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its capital.
+    The gains of its best `burst_seconds - 1` consecutive seconds are disregarded. The bettor therefore tolerates one
+    burst of `burst_seconds`, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its
+    capital.
     """
 
     def __init__(self, capital: float, burst_seconds: int) -> None:

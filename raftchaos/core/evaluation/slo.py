@@ -1,7 +1,11 @@
 """Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
 
-An objective allows a share of bad requests and one outage or burst of errors of limited length. In each window it is
-met, breached or inconclusive. Both a breach and a pass have to be proven:
+A *window* is a period that is evaluated as a whole, such as the time in which a step's faults were active. The
+*baseline* is the time before the first fault. A *healthy streak* is the latest sequence of measurements that is
+consistent with the objective. A *one-shot* fault, such as killing a process, is over at once.
+
+An objective allows a share of bad requests and one outage or burst of errors of limited length. In each window, the
+objective is met, breached or inconclusive. Both a breach and a pass have to be proven:
 
 `Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
 significant.
@@ -85,7 +89,7 @@ _CONCLUSIVE_MEASUREMENTS: Final = 100
 _MAX_TRAFFIC_COVERAGE_MS: Final = 10_000
 """The longest time that one second of traffic covers if no further requests follow."""
 _THROUGHPUT_HEADROOM: Final = 0.1
-"""The relative margin above the minimum throughput that earns credit, which can make up for a slow second."""
+"""Throughput that exceeds the minimum by up to this fraction can make up for a slow second."""
 _THROUGHPUT_BLOCK_SECONDS: Final = 5
 """The number of seconds over which throughput is summed, because sparse requests arrive unevenly."""
 _MIN_OUTAGE_MEASUREMENTS: Final = 2
@@ -121,7 +125,7 @@ class Objective:
     _staleness_ms = MAX_INT64
     """The age at which the last measurement no longer describes the present."""
     _longest_stall_ms = 0
-    """The most by which a response took longer than the baseline's slowest response plus `_LATENCY_JITTER_MS`."""
+    """The longest response time minus the baseline's longest response time and `_LATENCY_JITTER_MS`."""
     _baseline_latency_ms = 0
     """The longest response time in the baseline."""
 
@@ -248,8 +252,8 @@ class Objective:
         Args:
             until_ms: The time of the evaluation.
             window_ms: The length of the window.
-            is_one_shot: Whether the window follows a one-shot fault. The service may then be unobserved for as long
-                as it may be down.
+            is_one_shot: Whether the window follows a one-shot fault. A gap in the observations is then excused if it is
+                shorter than the tolerated outage.
         """
         stats = self.stats
         if stats.first_served_after_ms is None:
@@ -266,11 +270,13 @@ class Objective:
             )
 
         # If the baseline was lost with the node that probed, the usual spacing of the measurements is unknown.
-        baseline_is_lost = not self._baseline_counts[0]
+        baseline_total, _ = self._baseline_counts
+        baseline_is_lost = not baseline_total
         gap_ms = stats.longest_gap_ms
         if not gap_ms and baseline_is_lost and stats.initial_gap_ms > _DELIVERY_DELAY_MS:
             gap_ms = stats.initial_gap_ms
-        if gap_ms and (stats.bad or (baseline_is_lost and gap_ms > self.tolerated_outage_ms + _HANDOVER_GAP_MS)):
+        exceeds_handover = baseline_is_lost and gap_ms > self.tolerated_outage_ms + _HANDOVER_GAP_MS
+        if gap_ms and (stats.bad or exceeds_handover):
             return AnswersMissing(self._probe_name, gap_ms, self._error_count() if stats.bad else None)
 
         # In a short window, the length of a burst is known only if good measurements followed it.
@@ -313,9 +319,8 @@ class Objective:
     def looks_breached(self, now_ms: int) -> bool:
         """Return whether the raw numbers exceed the objective, whether or not that is significant."""
         stats = self.stats
-        return stats.longest_outage(now_ms).estimated_ms > self.tolerated_outage_ms or stats.bad > max(
-            1, self.allowed_share * stats.total
-        )
+        has_long_outage = stats.longest_outage(now_ms).estimated_ms > self.tolerated_outage_ms
+        return has_long_outage or stats.bad > max(1, self.allowed_share * stats.total)
 
     def status(self, now_ms: int) -> SloStatus:
         """Return whether the service is healthy now."""
@@ -333,11 +338,7 @@ class Objective:
             and now_ms - stats.streak_start_ms >= _MIN_HEALTHY_STREAK_MS
             and stats.streak_probability(failure_rate=0.5) < _HALF_DOWN_P_VALUE
         )
-        if (
-            is_serving
-            and has_long_streak
-            and (is_within_share or (stats.streak_p_value < _RECOVERED_P_VALUE and stats.streak_meets_objective))
-        ):
+        if is_serving and has_long_streak and (is_within_share or self._streak_proves_recovery()):
             had_significant_errors = binomial_tail_bound(self.allowed_share, *stats.counts_before_streak) < self._alpha
             if had_significant_errors or stats.longest_outage(now_ms).min_ms > self.tolerated_outage_ms:
                 return SloStatus(
@@ -362,10 +363,14 @@ class Objective:
             None, TooFewGoodAnswers(self._probe_name, stats.streak_length), needs_more_samples=needs_more_samples
         )
 
+    def _streak_proves_recovery(self) -> bool:
+        """Return whether the healthy streak meets the objective and is very unlikely to be chance."""
+        return self.stats.streak_p_value < _RECOVERED_P_VALUE and self.stats.streak_meets_objective
+
     # ---- Counts
 
     def _is_within_share(self, total: float, bad: float) -> bool:
-        """Return whether no request was bad, or so few were that one more bad request would still be allowed.
+        """Return whether no request was bad, or the objective would be met even with one more bad request.
 
         The margin ensures that a pass never depends on a single request.
         """
@@ -433,7 +438,8 @@ class TrafficObjective(Objective):
         busy_starts_ms = [measurement.begin_ms for measurement in baseline if measurement.total]
         if len(busy_starts_ms) > 1:
             span_ms = busy_starts_ms[-1] - busy_starts_ms[0]
-            self.stats.baseline_rate = 1000 * self._baseline_counts[0] / (span_ms + 1000)
+            baseline_total, _ = self._baseline_counts
+            self.stats.baseline_rate = 1000 * baseline_total / (span_ms + 1000)
             # A second of traffic covers the time until two more requests, or two more busy seconds, were expected.
             two_requests_ms = (
                 int(1000 + 2000 / self.stats.baseline_rate) if self.stats.baseline_rate else _MAX_TRAFFIC_COVERAGE_MS

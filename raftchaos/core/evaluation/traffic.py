@@ -1,13 +1,14 @@
 """Per-second accounting of client traffic, both through the proxies and from the loads of a task.
 
-The module has three parts:
+A *task* is an accepted experiment, and its *loads* are streams of requests that raftchaos generates. A *fault window*
+is the time in which one step's faults were active. The module has three parts:
 
 - `sample_from_bucket` runs on each node, and turns one second of traffic into a sample for a traffic probe. The sample
   has a pair (total, bad) for each objective, in the order `errorShareBelow`, `latency`, `requestsPerSecondAbove`.
 - `ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
   probes, and shows when their connection pools have recovered.
-- `StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it. It has to
-  estimate, because a sample says only how many requests are pending, and how old the oldest one is.
+- `StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it. An exact count
+  is impossible, because a sample says only how many requests are pending, and how old the oldest one is.
 """
 
 from __future__ import annotations
@@ -94,32 +95,35 @@ class ClientTraffic:
         In a stalled second, requests waited and none ended. The list is empty if no node has reported on the period.
         """
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
-        seconds = (
-            []
-            if self._counts_by_second.keys().isdisjoint(span)
-            else [self._counts_by_second.get(second, (0, 0)) for second in span]
-        )
-        return seconds, sum(
-            second in self._stalled_seconds and not self._counts_by_second[second][0] for second in span
-        )
+        counts_per_second = []
+        if not self._counts_by_second.keys().isdisjoint(span):
+            counts_per_second = [self._counts_by_second.get(second, (0, 0)) for second in span]
+        stalled_seconds = 0
+        for second in self._stalled_seconds.intersection(span):
+            ended_requests, _ = self._counts_by_second[second]
+            if not ended_requests:
+                stalled_seconds += 1
+        return counts_per_second, stalled_seconds
 
 
-def summarize_clients(seconds: Sequence[tuple[int, int]], unanswered_seconds: int = 0) -> ClientSummary | None:
-    """Return the summary that best explains the failures of the clients, or None if there are no seconds.
+def summarize_clients(
+    counts_per_second: Sequence[tuple[int, int]], unanswered_seconds: int = 0
+) -> ClientSummary | None:
+    """Return the summary that best explains the failures of the clients, or None if there are no counts.
 
     Args:
-        seconds: The number of requests and of failed requests in each second.
+        counts_per_second: The number of requests and of failed requests in each second.
         unanswered_seconds: The number of seconds in which clients waited and none was answered.
     """
-    if not seconds:
+    if not counts_per_second:
         return None
-    total = sum(requests for requests, _ in seconds)
-    failed = sum(failures for _, failures in seconds)
+    total = sum(requests for requests, _ in counts_per_second)
+    failed = sum(failures for _, failures in counts_per_second)
     if unanswered_seconds * 2 > failed:
-        return ClientsUnanswered(unanswered_seconds, len(seconds))
-    total_outages = [failures for requests, failures in seconds if requests and requests == failures]
+        return ClientsUnanswered(unanswered_seconds, len(counts_per_second))
+    total_outages = [failures for requests, failures in counts_per_second if requests and requests == failures]
     if sum(total_outages) * 2 > failed:
-        return ClientsAllFailed(len(total_outages), len(seconds))
+        return ClientsAllFailed(len(total_outages), len(counts_per_second))
     return ClientRequestCount(total, failed)
 
 
@@ -166,9 +170,8 @@ def _counts_per_objective(traffic: RequestTotals, expect: TrafficExpected) -> tu
     if expect.error_share_below is not None:
         pairs.append((traffic.requests, traffic.errors))
     if expect.latency is not None:
-        slow = traffic.answered - min(
-            traffic.latencies.cumulative_counts([expect.latency.below_ms])[0], traffic.answered
-        )
+        fast = traffic.latencies.cumulative_counts([expect.latency.below_ms])[0]
+        slow = traffic.answered - min(fast, traffic.answered)
         # A response can be both slow and an error. The overlap is not recorded, so the largest possible one is assumed.
         unanswered = traffic.requests - traffic.answered
         pairs.append((traffic.requests, unanswered + max(slow, traffic.errors - unanswered)))
@@ -183,8 +186,9 @@ class _Backlog(NamedTuple):
     baseline: int
     """The usual number of pending requests before the window."""
     has_long_polls: bool
+    """Whether requests already waited for `_LONG_POLL_SECONDS` before the window."""
     excess: int = 0
-    """The number of requests above `baseline` that were pending when the fault last ended, and may still be."""
+    """The number of requests beyond `baseline` that were pending at the fault's end and may still be pending."""
     interval_end_ms: int = 0
 
 

@@ -4,8 +4,9 @@ The status says whether the experiment was carried out. The verdict says what th
 *failed* if an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed*
 if nothing was checked, and otherwise *inconclusive*.
 
-The fields of an `Evaluation` hold reasons: `broken` for a failed recovery, `unknown` for an inconclusive result,
-`survived` for the faults that the service withstood, and `anyway` for outages that also occur without faults.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *slot* is one unit of work of a step,
+which may take several runs (attempts). A *fault window* is the time in which one step's faults were active. A
+*one-shot* fault, such as killing a process, is over at once.
 """
 
 from __future__ import annotations
@@ -39,10 +40,11 @@ from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 
 _SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
-"""The statuses in which a run's reason explains why its faults had no effect, rather than what ended the run."""
+"""The statuses of runs that ended by themselves. The `reason` of such a run says why its faults had no effect."""
 _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting for its target to come back."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
+"""The reasons of runs whose node was lost, or never started the run."""
 
 
 class Conclusion(NamedTuple):
@@ -111,19 +113,19 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         return Verdict.FAILED, Explanation.of(
             ReasonCategory.STEADY_STATE, evaluation.recovery_failure, evaluation.fault_summary, rollout_position
         )
-    if violated := first_assertion(evaluation, held=False):
-        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated, evaluation.fault_summary)
+    if violation_reason := first_assertion(evaluation, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason, evaluation.fault_summary)
     if any(bracket.weakest_breaking == 0 for _, bracket in searches):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
-    if missing := missing_evidence(progress):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, missing)
+    if evidence_gap := missing_evidence(progress):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
     if evaluation.inconclusive_reason:
         return Verdict.INCONCLUSIVE, Explanation.of(
             ReasonCategory.UNKNOWN, *breaking_points, evaluation.inconclusive_reason, rollout_position
         )
-    if undecided := first_assertion(evaluation, held=None):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided)
+    if undecided_reason := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason)
 
     if all(probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
         return _verdict_without_probes(progress, evaluation)
@@ -166,7 +168,7 @@ def first_failure(progress: Progress) -> StepFailed | None:
 
 
 def step_failure(progress: Progress, index: int, slot: str, state: SlotState) -> StepFailed:
-    """Return the failure of a step, taken from the last attempt in one of its slots (its units of work)."""
+    """Return the failure of a step, taken from the last attempt in the given slot."""
     step = progress.task.orchestration.steps[index]
     run = progress.attempts(index, slot)[-1]
     outcome: StepOutcome = "notRun"

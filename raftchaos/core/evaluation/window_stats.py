@@ -1,7 +1,8 @@
 """Streaming statistics of one probe in one window: coverage, errors, outages, bursts and recovery.
 
 `WindowStats` consumes measurements in chronological order. It only describes them; `raftchaos.core.evaluation.slo`
-decides whether they meet an objective. The module uses these terms:
+decides whether they meet an objective. A *window* is a period that is evaluated as a whole, and consists of one or more
+*intervals*. The module also uses these terms:
 
 A measurement is *served* if at least half of its requests were good, and *unhealthy* if its share of bad requests
 exceeds the allowed share.
@@ -11,7 +12,8 @@ or unobserved.
 
 An *outage* is a sequence of consecutive measurements that were not served.
 
-A *burst* is a period of the tolerated length. The objective disregards the burst with the most bad requests.
+A *burst* is a short period, as long as the longest outage that the objective tolerates. The objective disregards the
+burst with the most bad requests.
 
 The *healthy streak* is the latest sequence of measurements that is consistent with the objective. It may contain a few
 bad requests.
@@ -54,11 +56,14 @@ class Measurement(NamedTuple):
     failed: float = 0.0
     """The number of failed requests. The other bad requests were too slow."""
     slowest_ms: int = 0
-    """For traffic, the longest response time. That response is evidence about the time when its request was sent."""
+    """For traffic, the longest response time. It shows how early the second's requests may have been sent."""
     carried_over: int = 0
     """An upper bound on how many of the requests were already pending when the second began."""
     is_pending: bool = False
-    """Whether requests only waited in this second. They affect its availability, but are counted when they end."""
+    """Whether this is a second in which requests were waiting and none ended.
+
+    Waiting requests affect whether the second was served, but they are counted only when they end.
+    """
 
     @property
     def is_served(self) -> bool:
@@ -106,7 +111,7 @@ class WindowStats:
         self._burst_ms = burst_ms
         self._timeout_ms = timeout_ms
         self.resolution_ms = 0
-        """The period whose requests form one measurement. A burst may begin and end in the middle of such periods."""
+        """The time span of one measurement. A burst may begin or end in the middle of such a span."""
         self.baseline_rate = 0.0
         """The number of requests per second before the faults."""
 
@@ -183,13 +188,13 @@ class WindowStats:
             self._covered_ms = self._coverage_until(measurement.begin_ms)
         self.last_begin_ms = measurement.begin_ms if measurement.total else 0
         self._last_was_pending = measurement.is_pending
-        completed = measurement._replace(total=0, bad=0) if measurement.is_pending else measurement
+        without_pending = measurement._replace(total=0, bad=0) if measurement.is_pending else measurement
         self.last_failure = measurement.failure or self.last_failure
         if measurement.total:
             self._last_end_ms = max(self._last_end_ms, measurement.end_ms)
-            self.add_counts(completed)
+            self.add_counts(without_pending)
             self._update_outage(measurement)
-        self._update_streak(measurement, completed)
+        self._update_streak(measurement, without_pending)
         self._update_recovery(measurement)
 
     def _counts_as_served(self, measurement: Measurement) -> bool:
@@ -202,7 +207,8 @@ class WindowStats:
         """Return for how long the service was observed to serve requests before `until_ms`.
 
         A slow request is evidence about one moment only, so it must not count both while it waits and when it is
-        answered. The result is the larger of the two totals.
+        answered. The coverage of pending and of completed requests is therefore summed separately, and the larger sum
+        is returned.
         """
         return max(self._coverage_until(until_ms))
 
@@ -295,11 +301,11 @@ class WindowStats:
         The earlier failure rate is estimated with Laplace's rule of succession, lowered by one standard deviation.
         The probability is multiplied by the number of streaks so far (a Bonferroni correction), so it may exceed 1.
         """
-        earlier = self.measurements - self.streak_length
-        if not earlier:
+        earlier_measurements = self.measurements - self.streak_length
+        if not earlier_measurements:
             return 1.0
         earlier_unhealthy = self._unhealthy - self._streak_unhealthy
-        failure_rate = (earlier_unhealthy - sqrt(earlier_unhealthy) + 1) / (earlier + 2)
+        failure_rate = (earlier_unhealthy - sqrt(earlier_unhealthy) + 1) / (earlier_measurements + 2)
         return self.streak_probability(failure_rate) * self._streaks
 
     def streak_probability(self, failure_rate: float) -> float:

@@ -1,9 +1,9 @@
 """Fault windows: the periods in which the faults of each step of a task were actually active.
 
-The service is evaluated separately for each fault window. A window consists of one or more *intervals*, because a step
-may have several runs, and a fault may *pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as
-killing a process, is over at once, but its effects last. The window of such a fault therefore stays open until it has
-been evaluated.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. The service is evaluated separately for
+each fault window. A window consists of one or more *intervals*, because a step may have several runs, and a fault may
+*pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as killing a process, is over at once, but its
+effects last. The window of such a fault therefore stays open until it has been evaluated.
 
 All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, the largest timestamp, stands for an open
 end.
@@ -44,7 +44,11 @@ _PARALLEL_STEPS: Final = -2
 
 
 class FaultWindow(NamedTuple):
-    """The active time of a step in one iteration, on all its nodes or, in a *sequential* task, on one."""
+    """The time in which a step was active in one iteration (repetition) of its task.
+
+    The window covers all nodes of the step. In a *sequential* task, which affects one node after another, each node has
+    its own window.
+    """
 
     iteration: int
     step: int
@@ -92,7 +96,7 @@ class FaultWindow(NamedTuple):
         return [self._replace(pulse=pulse) for pulse in self.pulses]
 
     def interval_for(self, begin_ms: int, end_ms: int, *, good: bool) -> Interval | None:
-        """Return the active interval that a request counts for, or None if it counts for none.
+        """Return the active interval to which a request is attributed, or None if there is no such interval.
 
         The request must have begun within the interval. A successful (`good`) request must also have ended within the
         interval, because it may have succeeded only after the revert. A bad request may end later.
@@ -119,11 +123,9 @@ class FaultWindow(NamedTuple):
         delay_ms, pulse_ms, gap_ms = pulse_timing_ms(self.pulse)
         pulse_number, offset_ms = divmod(at_ms - active_from_ms - delay_ms, pulse_ms + gap_ms)
         begin_ms = at_ms - offset_ms
-        return (
-            (begin_ms, min(begin_ms + pulse_ms, active_until_ms))
-            if pulse_number >= 0 and offset_ms < pulse_ms
-            else None
-        )
+        if pulse_number < 0 or offset_ms >= pulse_ms:
+            return None
+        return begin_ms, min(begin_ms + pulse_ms, active_until_ms)
 
 
 def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
@@ -161,9 +163,8 @@ def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
     runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
     for run in progress.runs:
         if run.survival is None and run.reason != run_reasons.CONDITION_FALSE:
-            runs_by_window.setdefault((run.id.iteration, run.id.step, run.id.node if is_sequential else ""), []).append(
-                run
-            )
+            window_node = run.id.node if is_sequential else ""
+            runs_by_window.setdefault((run.id.iteration, run.id.step, window_node), []).append(run)
     windows = []
     for (iteration, index, node), runs in runs_by_window.items():
         step = task.orchestration.steps[index]

@@ -1,8 +1,9 @@
 """Evaluate a write audit: whether the writes that a service confirmed to a load generator can still be read.
 
-Each node that sends the load keeps a *write log* in memory, compares it with the service's store after the faults, and
-reports the result to the leader (see `raftchaos.core.stats.write_audit`). A lost, duplicated or reordered write fails
-the experiment, unless the experiment allows that defect. Experiment documents call the write audit a `ledger`.
+A *load* is a stream of requests that raftchaos generates. Each node that sends the load keeps a *write log*, a record
+of its writes, in memory. The node compares that log with the service's store after the faults, and reports the result
+to the leader (see `raftchaos.core.stats.write_audit`). A lost, duplicated or reordered write fails the experiment,
+unless the experiment allows that defect. Experiment documents call the write audit a `ledger`.
 
 The audit passes only if every known write log was compared, and if every node that shared the load had opened a write
 log before the first fault. A write log that is lost with its node or process therefore makes the result unknown, even
@@ -58,7 +59,8 @@ class WriteAuditEvaluator:
         assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
         self._load = load_name
         self._allowed_defects = load_parameters.ledger.allow or ()
-        # If writes are read back individually, the last one gets its own time to settle.
+        # The store gets `settle_seconds` to make writes visible. If writes are read back individually, the last write
+        # gets this time again.
         settle_seconds = load_parameters.ledger.settle_seconds * (2 if load_parameters.ledger.read else 1)
         self._timeout_ms = 1000 * (
             settle_seconds
@@ -77,14 +79,14 @@ class WriteAuditEvaluator:
     def not_ready_reason(self, now_ms: int) -> tuple[NoWriteConfirmed | None, bool]:
         """Return why the first fault may not begin yet (None if it may), and whether the wait has timed out."""
         reports = list(self._reports.values())
-        with_writes = sum(report.status.confirmed > 0 for report in reports)
-        if reports and with_writes >= max(report.status.sender_count for report in reports):
+        logs_with_writes = sum(report.status.confirmed > 0 for report in reports)
+        if reports and logs_with_writes >= max(report.status.sender_count for report in reports):
             return None, False
-        failing = next((report for report in reports if not report.status.confirmed), None)
-        if failing is None:
+        report_without_writes = next((report for report in reports if not report.status.confirmed), None)
+        if report_without_writes is None:
             return NoWriteConfirmed(self._load), False
-        timed_out = now_ms - failing.opened_ms > _FIRST_WRITE_TIMEOUT_MS
-        return NoWriteConfirmed(self._load, failing.node, failing.status.failure), timed_out
+        timed_out = now_ms - report_without_writes.opened_ms > _FIRST_WRITE_TIMEOUT_MS
+        return NoWriteConfirmed(self._load, report_without_writes.node, report_without_writes.status.failure), timed_out
 
     def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether any of the nodes has yet to compare its write log with the store."""
@@ -99,15 +101,16 @@ class WriteAuditEvaluator:
         Args:
             faults_started_ms: The time at which the first fault began.
         """
-        compared = [report for report in self._reports.values() if report.status.findings is not None]
+        compared_reports = [report for report in self._reports.values() if report.status.findings is not None]
         inconclusive_reason = self._inconclusive_reason(faults_started_ms)
         defects = {
-            defect: _defective_writes(compared, field, faults_started_ms) for defect, field in _FIELD_BY_DEFECT.items()
+            defect: _defective_writes(compared_reports, field, faults_started_ms)
+            for defect, field in _FIELD_BY_DEFECT.items()
         }
         is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed_defects)
         if inconclusive_reason and not is_breached:
             return inconclusive_reason, None
-        statuses = [report.status for report in compared]
+        statuses = [report.status for report in compared_reports]
         result = WritesVerified(
             self._load,
             confirmed=_clamp(sum(status.confirmed for status in statuses)),
@@ -136,19 +139,21 @@ class WriteAuditEvaluator:
 
 def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_started_ms: int) -> DefectiveWrites | None:
     """Merge one kind of defect (`field`) across the reports, with times relative to the first fault, or return None."""
-    affected = [(report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count]
-    if not affected:
+    defects_by_report = [
+        (report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count
+    ]
+    if not defects_by_report:
         return None
     sent_ms = [
         report.opened_ms - faults_started_ms + offset_ms
-        for report, writes in affected
+        for report, writes in defects_by_report
         for offset_ms in (writes.first_ms, writes.last_ms)
     ]
-    _, first_writes = affected[0]
-    count = sum(writes.count for _, writes in affected)
+    _, first_writes = defects_by_report[0]
+    count = sum(writes.count for _, writes in defects_by_report)
     return DefectiveWrites(_clamp(count), first_writes.numbers, _clamp(min(sent_ms)), _clamp(max(sent_ms)))
 
 
 def _clamp(number: int) -> int:
-    """Limit a sum to what the log can encode. Its terms come from a sandboxed process, which is not trusted."""
+    """Limit a sum to the range that the replicated log can encode. The summands come from an untrusted process."""
     return max(-MAX_INT64, min(number, MAX_INT64))

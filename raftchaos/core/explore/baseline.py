@@ -31,7 +31,7 @@ _NOISY_FAILURE_RATE: Final = 0.1
 _NOISY_MIN_FAILURES: Final = 5
 _BURST_MIN_FAILURES: Final = 2
 _BURST_MARGIN: Final = 0.1
-"""A burst is a failure rate that exceeds twice the long-term rate by this much."""
+"""Failures count as a burst if their rate exceeds twice the long-term rate plus this margin."""
 
 
 class Baseline(Struct, array_like=True):
@@ -54,8 +54,7 @@ class Baseline(Struct, array_like=True):
     solo_samples: dict[int, list[tuple[float, int]]] = {}
     """For each fault, the added latency in ms and the number of calls to its proxy, from trials with no other fault."""
     initial_reach: dict[str, int] = {}
-    """A copy of `controls_reaching` after the initial control trials, before any fault could have changed the service.
-    """
+    """A copy of `controls_reaching`, taken after the initial control trials and thus before any fault."""
     fingerprints: list[int] = []
     """The fingerprints of the latest responses to control trials. An ordinary response has the fingerprint 0."""
 
@@ -69,13 +68,15 @@ class Baseline(Struct, array_like=True):
     def reclassify(self, outcome: TrialOutcome, *, control: bool) -> TrialOutcome:
         """Reclassify an outcome by comparing it with the control trials. A control's own outcome is also remembered.
 
-        The response that most control trials get is correct, even if it is a redirect. An ordinary response is
-        suspicious if no control trial gets an ordinary one.
+        The response that most control trials get is correct, even if it is a redirect. Conversely, an *ordinary*
+        response (one that does not look like an error) is suspicious if no control trial gets such a response.
         """
         if outcome.result in (ResponseClass.FAILED, ResponseClass.LATE):
             return outcome
         # Adding 1 for a suspicious response ensures that only an ordinary response has the fingerprint 0.
-        fingerprint = outcome.fingerprint + (outcome.result is ResponseClass.LOOKS_WRONG)
+        fingerprint = outcome.fingerprint
+        if outcome.result is ResponseClass.LOOKS_WRONG:
+            fingerprint += 1
         if control:
             self.fingerprints = [*self.fingerprints, fingerprint][-_KEPT_FINGERPRINTS:]
         matches = self.fingerprints.count(fingerprint)
@@ -86,8 +87,10 @@ class Baseline(Struct, array_like=True):
         """Record a control trial."""
         self.controls += 1
         weight = 1 / min(self.controls, _AVERAGING_WINDOW)
-        self.failure_rate += weight * ((result in (ResponseClass.FAILED, ResponseClass.LATE)) - self.failure_rate)
-        self.suspicious_rate += weight * ((result is ResponseClass.LOOKS_WRONG) - self.suspicious_rate)
+        failed = result in (ResponseClass.FAILED, ResponseClass.LATE)
+        is_suspicious = result is ResponseClass.LOOKS_WRONG
+        self.failure_rate += weight * (int(failed) - self.failure_rate)
+        self.suspicious_rate += weight * (int(is_suspicious) - self.suspicious_rate)
         self.durations_ms = [*self.durations_ms, duration_ms][-_KEPT_DURATIONS:]
         for proxy, calls in trial.calls.items():
             self.calls[proxy] = self.calls.get(proxy, 0) + calls
@@ -106,20 +109,16 @@ class Baseline(Struct, array_like=True):
 
     def extra_ms(self, fault: int) -> float:
         """Return the median latency that a fault adds, or 0 if it has not been measured."""
-        return (
-            max(0.0, median(added_ms for added_ms, _ in self.solo_samples[fault]))
-            if fault in self.solo_samples
-            else 0.0
-        )
+        if fault not in self.solo_samples:
+            return 0.0
+        return max(0.0, median(added_ms for added_ms, _ in self.solo_samples[fault]))
 
     @property
     def conservative_suspicious_rate(self) -> float:
         """`suspicious_rate`, shrunk toward 0 while data is scarce. An overestimate could hide harmful faults."""
-        return (
-            self.suspicious_rate * self.controls / (self.controls + INITIAL_CONTROLS)
-            if self.suspicious_rate < MAJORITY
-            else 0.0
-        )
+        if self.suspicious_rate >= MAJORITY:
+            return 0.0
+        return self.suspicious_rate * self.controls / (self.controls + INITIAL_CONTROLS)
 
     @property
     def is_unhealthy(self) -> bool:

@@ -2,10 +2,10 @@
 
 A *trial* is a request with a chosen set of faults, and a *control trial* has none. The initial control trials establish
 the normal path through the service's proxies. A *detour* is a trial that skips a proxy on that path and reaches a new
-proxy instead, although none of its own faults diverted it.
+proxy instead, although none of the trial's own faults caused the diversion.
 
-Consecutive detours indicate an open breaker. Faults are then paused, because all requests depend on the fallback, so a
-single fault there would wrongly appear to break the service.
+Consecutive detours indicate an open breaker. While it is open, all requests depend on the fallback, and a single fault
+in the fallback would wrongly appear to break the service. Fault injection is therefore paused.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class BreakerDetector:
         self._baseline = baseline
         self._consecutive_detours = 0
         self.is_confirmed = False
-        """Whether the endpoint is known to have a breaker that the search can open."""
+        """Whether the endpoint is known to have a breaker that the injected faults can open."""
         self.paused_until_ms = 0.0
         """The time until which the endpoint gets no faults, unless a request takes the normal path earlier."""
 
@@ -66,6 +66,6 @@ class BreakerDetector:
         self._consecutive_detours += 1
         if not self.paused_until_ms and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_PAUSE):
             self.paused_until_ms = trial.ended_ms + _MAX_PAUSE_MS
-        paused = trial.ended_ms < self.paused_until_ms
-        self.is_confirmed = paused and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_CONFIRM)
-        return paused
+        is_paused = trial.ended_ms < self.paused_until_ms
+        self.is_confirmed = is_paused and (self.is_confirmed or self._consecutive_detours >= _DETOURS_TO_CONFIRM)
+        return is_paused

@@ -4,8 +4,9 @@ A *trial* is one request with a chosen set of faults. A fault *touches* the requ
 proxy. Groups of past trials are bit masks (see `OutcomeHistory`).
 
 A *route* to a proxy is a minimal set of faults with which requests reach that proxy. Most proxies have the empty route.
-A *fallback* is reached only when something else fails. The search builds its fault sets along these routes, as in
-lineage-driven fault injection (Alvaro et al., 2015), and so tries only sets whose faults can all affect one request.
+A *fallback* is a proxy that is reached only when another one, its *primary*, fails. The search for *weak spots*
+(minimal sets of faults that break the service) builds its fault sets along these routes, as in lineage-driven fault
+injection (Alvaro et al., 2015), and so tries only sets whose faults can all affect one request.
 
 Routes are inferred from noisy traffic. A *diagnostic trial* tries one set alone to see whether it is a route, and
 periodic reviews correct the routes that were learned by coincidence.
@@ -24,7 +25,7 @@ from raftchaos.model.explore.findings import FaultSet
 
 _MAX_DIAGNOSTICS_PER_ROUTE: Final = 12
 _MAX_UNTOUCHED_DIAGNOSTICS: Final = 100
-"""The most repetitions of a diagnostic trial whose faults touch nothing, as when a cache answers most requests."""
+"""The limit on repeating a diagnostic trial that reaches none of its faults, for example because of a cache."""
 
 # Thresholds for the share of a fault set's trials that reach a proxy.
 _NEGLIGIBLE_SHARE: Final = 0.05
@@ -102,11 +103,11 @@ class CallGraph:
         none of those faults often leads to the proxy, requests reach it without any fault.
         """
         changed = False
-        for proxy, touched in self._unexplained.items():
+        for proxy, reached_faults in self._unexplained.items():
             routes = self.routes.get(proxy, [])
             if () in routes or proxy in self._fallbacks:
                 continue
-            causes = self._possible_causes(proxy, touched)
+            causes = self._possible_causes(proxy, reached_faults)
             masks = map(history.touched_by, (*routes, *subsets(causes, max(2, self._space.exploration.at_once))))
             if causes and all(
                 history.count_reaching(mask, [proxy]) + 1 < _RARE_SHARE * mask.bit_count() for mask in masks
@@ -151,9 +152,10 @@ class CallGraph:
         return changed
 
     def prune_routes(self, history: OutcomeHistory) -> bool:
-        """Drop each route that rarely works if its proxy has another that often does. Return whether any was dropped.
+        """Drop the routes that rarely lead to their proxy, and return whether any was dropped.
 
-        Such a route is learned when a primary fails by itself during a trial with an unrelated fault.
+        A route is dropped only if its proxy has another route that often works. A false route is learned when a primary
+        fails by itself during a trial with an unrelated fault.
         """
         changed = False
         for proxy, routes in self.routes.items():
@@ -183,11 +185,11 @@ class CallGraph:
                 best_share = share
         return best_fault
 
-    def _queue_diagnostic(self, proxy: str, touched: FaultSet, history: OutcomeHistory) -> None:
-        """Queue a diagnostic trial for the subset of `touched` that is most likely a route to a proxy."""
+    def _queue_diagnostic(self, proxy: str, reached_faults: FaultSet, history: OutcomeHistory) -> None:
+        """Queue a diagnostic trial for the subset of `reached_faults` that is most likely a route to a proxy."""
         best_subset = None
         best_share = _PLAUSIBLE_SHARE
-        for subset in ((), *subsets(touched, self._space.exploration.at_once - 1)):
+        for subset in ((), *subsets(reached_faults, self._space.exploration.at_once - 1)):
             trials = history.touched_by(subset)
             share = history.count_reaching(trials, [proxy]) / (trials.bit_count() + 1)
             if (
@@ -226,15 +228,15 @@ class CallGraph:
         """Yield all sets that can touch one request and contain no weak spot, smallest first."""
         space = self._space
         faults = [fault for proxy in self.routes for fault in space.faults_by_proxy[proxy]]
-        level: dict[FaultSet, None] = {(): None}
+        sets_of_size: dict[FaultSet, None] = {(): None}
         for _ in range(space.exploration.at_once):
-            previous_level = level
-            level = {}
-            # Sets behind a fallback come first. They are the likeliest weak spots, and the caller may not take all.
-            for base in sorted(previous_level, key=lambda base: all(self.leads_to((), fault) for fault in base)):
+            smaller_sets = sets_of_size
+            sets_of_size = {}
+            # Sets behind a fallback come first. They are the likeliest weak spots, and the caller may stop early.
+            for base in sorted(smaller_sets, key=lambda base: all(self.leads_to((), fault) for fault in base)):
                 for fault in faults:
-                    if (extended := with_fault(base, fault)) in level or not space.can_add(base, fault):
+                    if (extended := with_fault(base, fault)) in sets_of_size or not space.can_add(base, fault):
                         continue
                     if self.leads_to(base, fault) and not space.weak_spots.matches_with(base, fault):
-                        level[extended] = None
+                        sets_of_size[extended] = None
                         yield extended

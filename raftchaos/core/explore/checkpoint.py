@@ -1,8 +1,11 @@
 """The checkpoint from which a new leader resumes a search for weak spots.
 
-It is stored compressed in `Findings.memory`, and holds the internal state that the user-visible findings lack. The
-outcomes of the previous leader's last trials are unknown, so loading penalizes every statistical test that was in
-progress. This keeps the tests valid.
+A *weak spot* is a minimal set of faults that breaks a service. The search looks for such sets with *trials*: requests
+that carry a *trial token*, which names the faults to inject.
+
+The checkpoint is stored compressed in `Findings.memory`, and holds the internal state that the user-visible findings
+lack. The outcomes of the previous leader's last trials are unknown. Loading a checkpoint therefore assumes the worst
+outcome in every statistical test that was in progress, which keeps the tests valid.
 """
 
 from __future__ import annotations
@@ -66,24 +69,24 @@ class SearchCheckpoint(Struct, array_like=True):
     proxies: dict[str, ProxyTotals] = {}
     endpoints: list[_EndpointCheckpoint] = []
     injected: dict[int, tuple[int, int]] = {}
-    """For each fault, how often it changed anything and how many of its requests were answered (`InjectionCounts`)."""
+    """For each fault, the number of times that it had an effect and the number of its requests that completed."""
 
 
 def encode_checkpoint(checkpoint: SearchCheckpoint, endpoints: list[EndpointState], max_bytes: int) -> bytes:
     """Encode a checkpoint together with as much of the endpoints' state as fits into `max_bytes`.
 
-    The evidence about the fault sets with the fewest trials is dropped first, then whole endpoints. The tests in
-    progress are always included, even if they exceed the limit.
+    If the state is too large, the evidence about the least tried fault sets is dropped first, and then whole endpoints
+    are dropped. The tests in progress are always included, even if they exceed the limit.
     """
     trial_cutoff = 0
     while True:
-        stored = [_checkpoint_endpoint(endpoint, trial_cutoff) for endpoint in endpoints]
+        endpoint_checkpoints = [_checkpoint_endpoint(endpoint, trial_cutoff) for endpoint in endpoints]
         # `pack` cannot be used here, because it rejects integer keys.
-        data = zlib.compress(encode(replace(checkpoint, endpoints=stored)), _COMPRESSION_LEVEL)
+        data = zlib.compress(encode(replace(checkpoint, endpoints=endpoint_checkpoints)), _COMPRESSION_LEVEL)
         if len(data) <= max_bytes or not endpoints:
             return data
         trial_cutoff = 4 * trial_cutoff + 8
-        if not any(endpoint.evidence for endpoint in stored):
+        if not any(endpoint.evidence for endpoint in endpoint_checkpoints):
             endpoints = endpoints[: len(endpoints) // 2]
 
 
@@ -121,14 +124,17 @@ def load_checkpoint(findings: Findings, space: SearchSpace) -> tuple[SearchCheck
         if not test.statistic.is_significant:
             test.statistic.interrupt()
     if checkpoint.global_fault_state is not None and checkpoint.global_fault_state.test is not None:
+        # A randomization test (of a fault that affects all requests) is penalized by halving its evidence.
         checkpoint.global_fault_state.test.e_value /= 2
     endpoints = []
-    for stored in checkpoint.endpoints:
-        endpoint = EndpointState(stored.name, space, stored.baseline, stored.routes)
-        endpoint.triage.abandoned_tests = dict(stored.abandoned_tests)
-        endpoint.evidence = dict(stored.evidence)
+    for endpoint_checkpoint in checkpoint.endpoints:
+        endpoint = EndpointState(
+            endpoint_checkpoint.name, space, endpoint_checkpoint.baseline, endpoint_checkpoint.routes
+        )
+        endpoint.triage.abandoned_tests = dict(endpoint_checkpoint.abandoned_tests)
+        endpoint.evidence = dict(endpoint_checkpoint.evidence)
         for evidence in endpoint.evidence.values():
-            evidence.observe(True, space.hold_threshold)
+            evidence.observe(failed=True, threshold=space.hold_threshold)
         endpoint.update_sets()
         endpoints.append(endpoint)
     checkpoint.endpoints = []

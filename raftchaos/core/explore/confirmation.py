@@ -34,7 +34,7 @@ from raftchaos.records.record import pack
 _KEPT_DURATIONS: Final = 15
 """The number of recent durations from which the median of an arm is taken."""
 _LOW_PRIORITY_FAILURE_RATE: Final = 0.2
-"""A test progresses slowly if its full set fails in fewer blocks than this share."""
+"""A test gets a low priority if its full set fails in less than this share of the blocks."""
 _MIN_PLANNING_FAILURE_RATE: Final = 0.25
 """The lowest failure rate that is assumed when estimating how many more blocks a test needs."""
 _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
@@ -43,7 +43,10 @@ _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
 _MAX_TESTS_PER_ENDPOINT: Final = 5
 _MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
 _FAILURES_PER_BASELINE_RATE: Final = 20
-"""A weak spot is also attributed to an untested endpoint after 1 + (this * its baseline failure rate) failures."""
+"""Scales the failures needed to attribute a weak spot to an endpoint at which it was not tested.
+
+The endpoint needs 1 + (this constant * its failure rate without faults) failures.
+"""
 
 
 class AlphaBudget(Struct, array_like=True):
@@ -109,7 +112,7 @@ class PairedTestState(Struct, array_like=True):
         endpoint: str,
         faults: FaultSet,
         test_number: int,
-        counts_suspicious: bool,
+        treats_suspicious_as_failure: bool,
         global_fault: int | None,
         tolerance: float,
     ) -> PairedTestState:
@@ -118,15 +121,15 @@ class PairedTestState(Struct, array_like=True):
         # The subset without the global fault cannot be part of a block.
         subset_count = len(faults) if global_fault is None else len(faults) - 1
         statistic = PairedSequentialTest.start(subset_count, test_number, tolerance)
-        return cls(endpoint, test_number, counts_suspicious, global_fault, statistic, arms)
+        return cls(endpoint, test_number, treats_suspicious_as_failure, global_fault, statistic, arms)
 
 
 class PairedTestRunner:
     """Issues the blocks of one paired test, and observes them in the same order.
 
-    A trial that is unused or lost is reissued for the same slot of its block, so no block is omitted. If the set
-    includes a global fault, the arm without it is the *follow-up arm*: it gets its trials after the test has become
-    significant, while no global fault is active.
+    A trial that is unused or lost is reissued for the same position in its block, so no block is omitted. If the set
+    includes a global fault, the arm without that fault is the *follow-up arm*. That arm gets its trials after the test
+    has become significant, while no global fault is active.
     """
 
     def __init__(self, state: PairedTestState, rng: SeededRandom, max_set_size: int) -> None:
@@ -157,7 +160,7 @@ class PairedTestRunner:
         return self.failure_rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._max_set_size
 
     def issue_trials(self, limit: int) -> list[Trial]:
-        """Return up to `limit` new trials: first for vacant slots, then for as many blocks as the test may need."""
+        """Return up to `limit` new trials: first to fill gaps in existing blocks, then for new blocks."""
         statistic = self.state.statistic
         if self._follow_up_arm is not None and statistic.is_significant:
             arms = [self._follow_up_arm]
@@ -174,11 +177,11 @@ class PairedTestRunner:
             if index == len(self._blocks):
                 self._blocks.append([(arm, None) for arm in self._rng.shuffled(arms)])
             block = self._blocks[index]
-            for slot, (arm, trial) in enumerate(block):
+            for position, (arm, trial) in enumerate(block):
                 is_vacant = trial is None or (trial.closed and (trial.outcome is None or trial.discarded))
                 if is_vacant and len(trials) < limit:
                     trials.append(Trial(TrialPurpose.PAIRED_TEST, arm.faults))
-                    block[slot] = arm, trials[-1]
+                    block[position] = arm, trials[-1]
         return trials
 
     def observe_complete_blocks(self) -> None:
@@ -186,21 +189,27 @@ class PairedTestRunner:
         statistic = self.state.statistic
         while self._blocks and not statistic.is_futile:
             block = self._blocks[0]
-            finished = [(arm, trial, trial.outcome) for arm, trial in block if trial and trial.closed and trial.outcome]
-            if len(finished) < len(block) or any(trial.discarded for _, trial, _ in finished):
+            finished_trials = [
+                (arm, trial, trial.outcome) for arm, trial in block if trial and trial.closed and trial.outcome
+            ]
+            if len(finished_trials) < len(block) or any(trial.discarded for _, trial, _ in finished_trials):
                 return
             del self._blocks[0]
-            failed = {}
-            touched = False
-            for arm, trial, outcome in finished:
+            failed_by_set = {}
+            reached_all_faults = False
+            for arm, trial, outcome in finished_trials:
                 if outcome.result is ResponseClass.LOOKS_WRONG:
-                    failed[arm.faults] = self.state.treats_suspicious_as_failure
+                    failed_by_set[arm.faults] = self.state.treats_suspicious_as_failure
                 else:
-                    failed[arm.faults] = outcome.result is not ResponseClass.SERVED
-                touched |= trial.reached_faults == self.faults
-                arm.add(outcome, failed[arm.faults])
+                    failed_by_set[arm.faults] = outcome.result is not ResponseClass.SERVED
+                reached_all_faults |= trial.reached_faults == self.faults
+                arm.add(outcome, failed_by_set[arm.faults])
             if not statistic.is_significant:
-                statistic.observe(failed[self.faults], [failed[arm.faults] for arm in self._arms[1:]], touched=touched)
+                statistic.observe(
+                    failed_by_set[self.faults],
+                    [failed_by_set[arm.faults] for arm in self._arms[1:]],
+                    reached_all_faults=reached_all_faults,
+                )
                 if self.state.statistic.is_significant:
                     self._blocks = []
 
@@ -227,7 +236,7 @@ class PairedTestRunner:
 class WeakSpotConfirmer:
     """The paired tests in progress, and the weak spots that tests have confirmed.
 
-    A set is in at most one test at a time, and is not tested while one of its subsets is.
+    Each set has at most one test at a time. A set is not tested while one of its subsets is being tested.
     """
 
     def __init__(
@@ -264,10 +273,10 @@ class WeakSpotConfirmer:
         space = self._space
         for endpoint in sorted(endpoints.values(), key=lambda endpoint: -endpoint.participant_rate):
             baseline = endpoint.baseline
-            background_rate = baseline.failure_rate + (
-                baseline.suspicious_rate if baseline.suspicious_rate < MAJORITY else 0
-            )
-            for faults, suspicious in endpoint.triage.nominate(self.under_test, background_rate):
+            background_rate = baseline.failure_rate
+            if baseline.suspicious_rate < MAJORITY:
+                background_rate += baseline.suspicious_rate
+            for faults, is_only_suspicious in endpoint.triage.nominate(self.under_test, background_rate):
                 has_capacity = endpoint.accepts_faults and len(self.tests_at(endpoint.name)) < _MAX_TESTS_PER_ENDPOINT
                 if (
                     has_capacity
@@ -278,7 +287,9 @@ class WeakSpotConfirmer:
                     tolerance = space.exploration.error_share
                     test_number = self.alpha_budget.take()
                     self.run_test(
-                        PairedTestState.start(endpoint.name, faults, test_number, suspicious, global_fault, tolerance)
+                        PairedTestState.start(
+                            endpoint.name, faults, test_number, is_only_suspicious, global_fault, tolerance
+                        )
                     )
 
     def _conclude(self, now_ms: float, test: PairedTestRunner, endpoints: Mapping[str, EndpointState]) -> None:
@@ -288,7 +299,7 @@ class WeakSpotConfirmer:
             if state.endpoint in endpoints:
                 endpoints[state.endpoint].triage.on_test_abandoned(test.faults)
         elif state.treats_suspicious_as_failure:
-            # This is not a weak spot, so the test's part of the error budget may have been spent and is not released.
+            # Only a confirmed weak spot releases its test's part of the error budget, and this set is not one.
             self._space.suspicious_sets.add(test.faults)
         else:
             self.record_weak_spot(now_ms, state.endpoint, state.number, state.arms, endpoints)
@@ -303,19 +314,21 @@ class WeakSpotConfirmer:
     ) -> None:
         """Record the set of the first arm as a weak spot. It replaces its supersets, which are not minimal."""
         faults = arms[0].faults
-        affected = [tested_endpoint]
+        affected_endpoints = [tested_endpoint]
         for name, endpoint in endpoints.items():
             trials = endpoint.history.touched_by(faults) & endpoint.history.untouched_by(self._space.weak_spots.sets)
             failures = endpoint.history.count_failed(trials)
             min_failures = 1 + _FAILURES_PER_BASELINE_RATE * endpoint.baseline.failure_rate
             if name != tested_endpoint and failures >= min_failures and 2 * failures > trials.bit_count():
-                affected.append(name)
+                affected_endpoints.append(name)
             endpoint.on_weak_spot(faults)
         self.alpha_budget.release(test_number)
         self._space.weak_spots.add(faults)
         self._set_tests([test for test in self.tests if not is_subset(faults, test.faults)])
         summaries = tuple(arm.summary() for arm in arms)
-        spot = WeakSpot(faults, tuple(affected[:_MAX_ENDPOINTS_PER_WEAK_SPOT]), summaries, round(now_ms / 1000, 1))
+        spot = WeakSpot(
+            faults, tuple(affected_endpoints[:_MAX_ENDPOINTS_PER_WEAK_SPOT]), summaries, round(now_ms / 1000, 1)
+        )
         self.weak_spots = [*(other for other in self.weak_spots if not is_subset(faults, other.faults)), spot]
         self.is_full = len(pack(self.weak_spots)) > limits.MAX_FINDINGS_BYTES // 2
 

@@ -1,9 +1,10 @@
 """The state of the search for weak spots at one HTTP endpoint, and how each finished trial updates that state.
 
-A *trial* is one request with a chosen set of faults, and is *closed* once its outcome is final. *Coverage trials*
-gather evidence about many fault sets at once, and *control trials* have no faults. A set *touches* a request that
-carries the set and reaches the proxies of all its faults. A set *holds* once its *hold test* proves it harmless, and is
-*open* while it needs more trials. *Participants* are the requests that become trials.
+A *weak spot* is a minimal set of faults that breaks the service. A *trial* is one request with a chosen set of faults,
+and is *closed* once its outcome is final. *Coverage trials* gather evidence about many fault sets at once, and *control
+trials* have no faults. A set *touches* a request that carries the set and reaches the proxies of all its faults. A set
+*holds* once its *hold test* proves it harmless, and is *open* while it needs more trials. *Participants* are the
+requests that become trials.
 
 `EndpointState` passes a trial's outcome to the endpoint's baseline, call graph, failure triage and breaker detection,
 and to the evidence of each fault set that the trial included.
@@ -53,16 +54,18 @@ class EndpointState:
         self.sets_version = 0
         """A counter that increases whenever the open sets may have changed."""
         self.extra_ms = {fault: baseline.extra_ms(fault) for fault in baseline.solo_samples}
+        """The latency that each fault adds, in milliseconds."""
         self.rates: dict[str, DecayingRate] = {}
         """The request rate at each node."""
         self.participant_rate = 0.0
-        """The participants per second that the endpoint can get while it has work."""
+        """The number of requests per second that can become trials while the endpoint has sets to examine."""
         self._outage_until_ms = 0.0
         self.breaker = BreakerDetector(space, baseline)
         self.noisy = baseline.is_noisy
+        """Whether so many control trials fail that no set can be proven harmless."""
         self._sets_outdated = True
         self._evaluated_trials = 0
-        # The share of requests that reach a fault's proxy, if it is small.
+        # For faults whose proxy is rarely reached, the share of requests that reach that proxy.
         self._reach_by_fault: dict[int, float] = {}
         # Coverage trials wait here so that the hold tests observe them in the order of issue.
         self._unobserved: deque[tuple[Trial, list[tuple[FaultSet, SetEvidence]]]] = deque()
@@ -150,7 +153,7 @@ class EndpointState:
             self._sets_by_trial[trial] = sets
 
     def on_trial_closed(self, trial: Trial) -> None:
-        """Learn from a closed trial, whose `touched` must already be set."""
+        """Learn from a closed trial, whose `reached_faults` must already be set."""
         sets = self._sets_by_trial.pop(trial, [])
         for faults, evidence in sets:
             evidence.in_flight -= 1
@@ -176,54 +179,57 @@ class EndpointState:
 
     def _advance_hold_tests(self) -> None:
         """Feed closed trials to the hold tests in the order of issue, stopping at the first one still in flight."""
-        while self._unobserved and self._unobserved[0][0] not in self._sets_by_trial:
+        while self._unobserved:
+            oldest_trial, _ = self._unobserved[0]
+            if oldest_trial in self._sets_by_trial:
+                break
             trial, sets = self._unobserved.popleft()
             if not trial.during_outage:
                 for _, evidence in sets:
                     evidence.observe(trial.counts_as_failure, self.space.hold_threshold, trial.baseline_rate)
 
     def _evaluate(self, trial: Trial, outcome: TrialOutcome, sets: list[tuple[FaultSet, SetEvidence]]) -> None:
-        """Count a valid trial, and reduce `sets` in place to those whose hold tests must observe it."""
+        """Count a valid trial. Remove from `sets`, in place, each set whose hold test must not observe the trial."""
         baseline = self.baseline
-        touched = trial.reached_faults
+        reached_faults = trial.reached_faults
         failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
-        suspicious = (
+        is_suspicious = (
             outcome.result is ResponseClass.LOOKS_WRONG
             and baseline.suspicious_rate < MAJORITY
-            and not self.space.suspicious_sets.matches(touched)
+            and not self.space.suspicious_sets.matches(reached_faults)
         )
         baseline_rate = baseline.conservative_suspicious_rate
-        trial.counts_as_failure = failed or suspicious
-        trial.baseline_rate = baseline_rate if suspicious else 0.0
-        self.history.add(touched, trial.calls, failed or suspicious)
+        trial.counts_as_failure = failed or is_suspicious
+        trial.baseline_rate = baseline_rate if is_suspicious else 0.0
+        self.history.add(reached_faults, trial.calls, failed or is_suspicious)
         self._sets_outdated |= self.call_graph.learn(trial, self.history)
         self._evaluated_trials += 1
         if self._evaluated_trials % _REVIEW_INTERVAL_TRIALS == 0:
             self._review_call_graph()
         self._measure(trial, outcome)
-        if self.space.weak_spots.matches(touched):
+        if self.space.weak_spots.matches(reached_faults):
             sets.clear()
             return
-        if touched:
-            self.triage.record(touched, failed, suspicious, baseline.failure_rate)
+        if reached_faults:
+            self.triage.record(reached_faults, failed, is_suspicious, baseline.failure_rate)
         for faults, evidence in sets:
             evidence.issued_count += 1
             if not self._reach_by_fault.keys().isdisjoint(faults):
                 evidence.reach_probability = prod(self._reach_by_fault.get(fault, 1.0) for fault in faults)
-            if faults == touched and not trial.counts_as_failure:
+            if faults == reached_faults and not trial.counts_as_failure:
                 evidence.solo_successes += 1
             elif faults == trial.faults:
                 evidence.solo_misses += 1
-        if touched != trial.faults:
-            sets[:] = [(faults, evidence) for faults, evidence in sets if is_subset(faults, touched)]
+        if reached_faults != trial.faults:
+            sets[:] = [(faults, evidence) for faults, evidence in sets if is_subset(faults, reached_faults)]
         for _, evidence in sets:
             evidence.touched_count += 1
             evidence.failed += failed
-            evidence.suspicious += suspicious
+            evidence.suspicious += is_suspicious
             evidence.expected_suspicious += baseline_rate
             evidence.streak = 0 if trial.counts_as_failure and not trial.baseline_rate else evidence.streak + 1
         if failed and sets:
-            self._recent_failures.append(touched)
+            self._recent_failures.append(reached_faults)
 
     def _review_call_graph(self) -> None:
         """Correct the routes that were learned by coincidence."""
@@ -240,7 +246,7 @@ class EndpointState:
         }
 
     def _measure(self, trial: Trial, outcome: TrialOutcome) -> None:
-        """Update the baseline from a control trial, or a fault's latency from a trial in which it was alone."""
+        """Update the baseline from a control trial, or a fault's latency from a trial with only that fault."""
         baseline = self.baseline
         if not trial.faults:
             baseline.record_control(trial, outcome.result, outcome.duration_ms)
@@ -258,9 +264,9 @@ class EndpointState:
 
     def on_weak_spot(self, weak_spot: FaultSet) -> None:
         """Drop the supersets of a new weak spot, and stop counting its failures against the other faults involved."""
-        for touched in [faults for faults in self._recent_failures if is_subset(weak_spot, faults)]:
-            self._recent_failures.remove(touched)
-            for subset in subsets(touched, self.space.exploration.at_once):
+        for reached_faults in [faults for faults in self._recent_failures if is_subset(weak_spot, faults)]:
+            self._recent_failures.remove(reached_faults)
+            for subset in subsets(reached_faults, self.space.exploration.at_once):
                 if (evidence := self.evidence.get(subset)) is not None and evidence.failed:
                     evidence.issued_count -= 1
                     evidence.touched_count -= 1

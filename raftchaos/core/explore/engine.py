@@ -2,12 +2,16 @@
 
 A *weak spot* is a minimal set of faults that breaks a service, and a *trial* is one request with a chosen set of
 faults. `SearchEngine` consumes the nodes' trial reports, answers each with an assignment of new trials, and produces
-the findings that go into the log.
+the findings that go into the replicated log. An *assignment* is a batch of trials for one node.
 
 *Coverage trials* examine many sets at once, *diagnostic trials* and *paired tests* examine a suspected set, and
 *control trials* have no faults. *Participants* are the requests that become trials. A *hold test* proves a set
 harmless. A *global fault* affects all requests while it is active, and is confirmed by a *randomization test*. A
-*survey* (`look_only`) only observes traffic. A *cell* is the result for one fault or pair of faults. `DESIGN.md` in
+*survey* (`look_only`) only observes traffic. The *failure budget* is the number of requests that the search may cause
+to fail.
+
+In `Findings`, `cells` holds the result for each fault and pair of faults, `strains` the faults that multiply retries or
+concurrent requests, `turn` the current global fault, and `memory` the checkpoint for the next leader. `DESIGN.md` in
 this package explains the method.
 """
 
@@ -171,7 +175,7 @@ class SearchEngine:
 
     def _record_proxies(self, report: TrialReport) -> None:
         """Add a report's traffic and injections to the totals, and detect a node that lacks the active global fault."""
-        active = self._global_faults.active
+        active_global_fault = self._global_faults.active
         for observation in report.proxies:
             if observation.proxy in self._space.faults_by_proxy:
                 totals = self._checkpoint.proxies.setdefault(observation.proxy, ProxyTotals())
@@ -181,16 +185,16 @@ class SearchEngine:
                 totals.other_protocols += observation.other_protocols
                 totals.grpc_calls += observation.grpc_calls
                 if (
-                    active is not None
-                    and report.global_fault != active
-                    and observation.proxy == self._space.proxy_by_fault[active]
+                    active_global_fault is not None
+                    and report.global_fault != active_global_fault
+                    and observation.proxy == self._space.proxy_by_fault[active_global_fault]
                 ):
                     self._global_faults.on_node_out_of_sync(self._now_ms)
         for counts in report.injection_counts:
-            changed, answered = self._checkpoint.injected.get(counts.fault, (0, 0))
+            effect_count, completed_requests = self._checkpoint.injected.get(counts.fault, (0, 0))
             self._checkpoint.injected[counts.fault] = (
-                changed + counts.effect_count,
-                answered + counts.completed_requests,
+                effect_count + counts.effect_count,
+                completed_requests + counts.completed_requests,
             )
 
     def _record_non_participants(self, endpoint: EndpointState, requests: int, failed: int) -> None:
@@ -203,12 +207,12 @@ class SearchEngine:
         elif self._global_faults.is_steady(self._now_ms):
             endpoint.record_non_participants(self._now_ms, requests, failed)
         else:
-            # Requests that fail slowly end after the global fault that caused their failure.
+            # A request that fails slowly may end after the global fault that caused its failure, so charge the excess.
             endpoint.baseline.non_participants += requests
             self._failed += max(0, failed - ceil(endpoint.baseline.failure_rate * requests))
 
     def _monitor_global_fault(self, endpoint: EndpointState, requests: int, failed: int) -> None:
-        """Count requests that had only the global fault, and end it at once if too many of them fail."""
+        """Count requests that had only the global fault, and end that fault at once if too many requests fail."""
         if self._global_faults.detect_failures(endpoint.name, requests, failed, endpoint.baseline.failure_rate):
             self._start_randomization_test(endpoint)
 
@@ -294,27 +298,27 @@ class SearchEngine:
     ) -> EndpointAssignment:
         """Issue an endpoint's trials: targeted ones first, then coverage trials, or controls if faults are paused."""
         global_fault = self._global_faults.active
-        steady = self._global_faults.is_steady(self._now_ms)
+        is_steady = self._global_faults.is_steady(self._now_ms)
         control_faults = () if global_fault is None else (global_fault,)
-        paused = endpoint.is_paused(self._now_ms)
+        is_paused = endpoint.is_paused(self._now_ms)
         sampler = self._scheduler.prepare(endpoint)
-        may_inject = steady and endpoint.accepts_faults and not paused and not self._exploration.look_only
-        targeted = (
+        may_inject = is_steady and endpoint.accepts_faults and not is_paused and not self._exploration.look_only
+        targeted_trials = (
             self._targeted_trials(endpoint, min(trial_count, int(self._remaining_budget()))) if may_inject else []
         )
         control_interval = _control_interval(endpoint, share)
         tokens = []
         for index in range(trial_count):
-            if index < len(targeted):
-                trial = targeted[index]
+            if index < len(targeted_trials):
+                trial = targeted_trials[index]
             elif may_inject and self._remaining_budget() >= 1:
                 trial = Trial(TrialPurpose.COVERAGE, sampler.sample(global_fault, control_interval))
             else:
-                trial = Trial(TrialPurpose.COVERAGE if steady else TrialPurpose.MONITORING, control_faults)
+                trial = Trial(TrialPurpose.COVERAGE if is_steady else TrialPurpose.MONITORING, control_faults)
             trial.endpoint = endpoint.name
             trial.node = node
             trial.issued_ms = self._now_ms
-            trial.during_outage = paused
+            trial.during_outage = is_paused
             endpoint.on_trial_issued(trial)
             self._global_faults.on_trial_issued(self._now_ms, trial)
             tokens.append(self._tracker.register(trial, without_fault(trial.faults, global_fault)))
@@ -367,7 +371,7 @@ class SearchEngine:
     def _advance_global_faults(self) -> None:
         """Add the global faults to the endpoints' sets, and advance their phases and their randomization test."""
         space = self._space
-        scheduler = self._global_faults
+        global_scheduler = self._global_faults
         total_rate = sum(endpoint.request_rate(self._now_ms) for endpoint in self._endpoints.values())
         min_rate = _MIN_TRAFFIC_SHARE_FOR_GLOBAL_FAULTS * total_rate
         for endpoint in self._endpoints.values():
@@ -378,13 +382,13 @@ class SearchEngine:
                 endpoint.update_sets()
         if self._exploration.look_only:
             return
-        hanging = self._endpoints.get(
-            scheduler.find_hanging_endpoint(self._now_ms, self._tracker.in_flight.values()) or ""
+        hanging_endpoint = self._endpoints.get(
+            global_scheduler.find_hanging_endpoint(self._now_ms, self._tracker.in_flight.values()) or ""
         )
-        if hanging is not None and not hanging.baseline.is_unhealthy:
-            self._start_randomization_test(hanging)
-        if (test := scheduler.state.test) is not None and (test.is_significant or test.is_futile):
-            scheduler.conclude_test(self._now_ms, test)
+        if hanging_endpoint is not None and not hanging_endpoint.baseline.is_unhealthy:
+            self._start_randomization_test(hanging_endpoint)
+        if (test := global_scheduler.state.test) is not None and (test.is_significant or test.is_futile):
+            global_scheduler.conclude_test(self._now_ms, test)
             if test.is_significant:
                 self._confirmer.record_weak_spot(self._now_ms, test.endpoint, test.number, test.arms, self._endpoints)
         # A global fault that breaks the service may end the task, so the other weak spots are searched for first.
@@ -398,7 +402,7 @@ class SearchEngine:
                 not self._scheduler.has_pending_work(None)
                 or (self._remaining_seconds() or 0) > _MAX_SECONDS_TO_DEFER_GLOBAL_FAULTS
             )
-        if scheduler.advance(
+        if global_scheduler.advance(
             self._now_ms,
             self._waiting_global_faults() if self._global_faults_enabled else [],
             self._scheduler.has_pending_work,
@@ -418,24 +422,20 @@ class SearchEngine:
         warmed_up = self._now_ms - self._started_ms >= _WARM_UP_MS
         controls = [endpoint.baseline.controls for endpoint in endpoints]
         if self._exploration.look_only:
-            complete = warmed_up and min(controls, default=0) >= _CONTROLS_TO_END_SURVEY
-            return (
-                ExplorationEndReason.LOOKED
-                if complete or self._now_ms >= _SURVEY_TIMEOUT_MS
-                else ExplorationEndReason.NONE
-            )
+            is_complete = warmed_up and min(controls, default=0) >= _CONTROLS_TO_END_SURVEY
+            if is_complete or self._now_ms >= _SURVEY_TIMEOUT_MS:
+                return ExplorationEndReason.LOOKED
+            return ExplorationEndReason.NONE
         if self._confirmer.is_full:
             return ExplorationEndReason.FULL
         if self._remaining_budget() + self._tracker.in_flight_with_faults < 1:
             return ExplorationEndReason.BUDGET
         if not any(endpoint.call_graph.routes for endpoint in endpoints):
-            certain = warmed_up and min(controls, default=0) >= _CONTROLS_TO_GIVE_UP
+            has_enough_controls = warmed_up and min(controls, default=0) >= _CONTROLS_TO_GIVE_UP
             timeout_ms = _SURVEY_TIMEOUT_MS if max(controls, default=0) >= INITIAL_CONTROLS else _NO_TRAFFIC_TIMEOUT_MS
-            return (
-                ExplorationEndReason.NOTHING_REACHED
-                if certain or self._now_ms >= timeout_ms
-                else ExplorationEndReason.NONE
-            )
+            if has_enough_controls or self._now_ms >= timeout_ms:
+                return ExplorationEndReason.NOTHING_REACHED
+            return ExplorationEndReason.NONE
         if not warmed_up or self._has_unfinished_work():
             self._last_busy_ms = self._now_ms
         settled = self._now_ms - self._last_busy_ms >= _IDLE_MS_TO_SETTLE and not self._tracker.in_flight_with_faults
@@ -463,7 +463,8 @@ class SearchEngine:
             return self._final_findings
         space = self._space
         endpoints = list(self._endpoints.values())
-        # Requests that fail before any proxy, as in an overloaded service, do not show that the header is dropped.
+        # Whether the trial header reaches the proxies is unknown while requests fail before any proxy, as they do in an
+        # overloaded service.
         reach_is_known = self._ending or any(
             endpoint.accepts_faults or (endpoint.baseline.controls >= INITIAL_CONTROLS and endpoint.call_graph.routes)
             for endpoint in endpoints
@@ -472,12 +473,12 @@ class SearchEngine:
         arms_under_test = [test.state.arms[0] for test in self._confirmer.tests]
         if (global_test := self._global_faults.state.test) is not None:
             arms_under_test.append(global_test.arms[0])
-        suspected = {arm.faults: (arm.requests, arm.failed) for arm in arms_under_test}
+        counts_by_suspected_set = {arm.faults: (arm.requests, arm.failed) for arm in arms_under_test}
         propagation_by_proxy = {proxy_reach.proxy: proxy_reach.passing for proxy_reach in reach}
-        settled = self._ending is ExplorationEndReason.SETTLED
+        is_settled = self._ending is ExplorationEndReason.SETTLED
         cells = list(
             summary.build_fault_set_results(
-                space, endpoints, self._confirmer.weak_spots, suspected, propagation_by_proxy, settled
+                space, endpoints, self._confirmer.weak_spots, counts_by_suspected_set, propagation_by_proxy, is_settled
             )
         )
         cells = [summary.downgrade_if_ineffective(self._checkpoint.injected, cell) for cell in cells]
@@ -494,7 +495,7 @@ class SearchEngine:
             unsearched=summary.unsearched_endpoints(endpoints),
             unsearched_share=summary.unsearched_share(endpoints, self._requests, self._participants),
             turn=global_test.fault if global_test else self._global_faults.active,
-            remaining_seconds=0.0 if settled else self._remaining_seconds(),
+            remaining_seconds=0.0 if is_settled else self._remaining_seconds(),
             ending=self._ending,
         )
         checkpoint = replace(
@@ -506,21 +507,22 @@ class SearchEngine:
             suspicious_sets=space.suspicious_sets.sets,
         )
         free_bytes = limits.MAX_FINDINGS_BYTES - len(pack(findings)) - _ENCODING_OVERHEAD_BYTES
-        encoded = b"" if self._ending else encode_checkpoint(checkpoint, endpoints, free_bytes // 3)
-        free_bytes -= len(encoded)
+        encoded_checkpoint = b"" if self._ending else encode_checkpoint(checkpoint, endpoints, free_bytes // 3)
+        free_bytes -= len(encoded_checkpoint)
         if len(pack(cells)) > free_bytes:
             # A set without a cell is shown as open, so dropping cells never makes a false claim.
+            # Sort the least informative cells to the end, and drop a tenth at a time.
             cells.sort(key=lambda cell: (cell.state is FaultSetState.OPEN, cell.state is FaultSetState.NEVER_TOGETHER))
             while cells and len(pack(cells)) > free_bytes:
                 del cells[len(cells) * 9 // 10 :]
-        return replace(findings, cells=tuple(cells), memory=encoded)
+        return replace(findings, cells=tuple(cells), memory=encoded_checkpoint)
 
 
 def _control_interval(endpoint: EndpointState, share: float) -> int:
     """Return the average number of coverage trials for each control trial.
 
     Controls measure how many responses look like errors without any fault. If most requests become trials, too few
-    others remain to measure the normal failure rate, so controls measure that as well.
+    ordinary requests remain to measure the normal failure rate. Controls then have to measure that rate as well.
     """
     if endpoint.baseline.conservative_suspicious_rate > _MIN_SUSPICIOUS_RATE:
         return _CONTROL_INTERVAL_IF_SUSPICIOUS

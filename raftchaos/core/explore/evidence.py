@@ -1,7 +1,8 @@
 """The evidence that one set of faults is harmless at one endpoint.
 
 A *trial* is one request with a chosen set of faults. A set *touches* a request that carries the set and reaches the
-proxies of all its faults.
+proxies of all its faults. A *coverage trial* gathers evidence about all subsets of its faults at once. A *weak spot* is
+a minimal set of faults that breaks the service.
 
 A set *holds* (is proven harmless) when its hold test (`raftchaos.core.evaluation.paired_test`) is significant and it
 has also passed a few *solo* trials, in which no other fault touched the request. Solo trials are needed because another
@@ -38,7 +39,7 @@ _MAX_ISSUED: Final = 1000
 _MAX_ISSUED_WITHOUT_TOUCH: Final = 40
 _MAX_ISSUED_PER_TOUCH: Final = 7
 _CACHE_ALLOWANCE: Final = 4
-"""The factor on the limits for issued trials if few requests reach the set's proxies, as behind a cache."""
+"""The factor by which the limits on issued trials are raised if the set's proxies are rarely reached."""
 
 
 class SetEvidence(Struct, array_like=True, gc=False):
@@ -55,6 +56,7 @@ class SetEvidence(Struct, array_like=True, gc=False):
     """The number of consecutive successes."""
     e_value: float = INITIAL_HOLD_E_VALUE
     observed_failures: int = 0
+    """The number of failures that the hold test has observed."""
     is_significant: bool = False
     solo_successes: int = 0
     """The number of successful requests that this set touched and no other fault did."""
@@ -63,6 +65,7 @@ class SetEvidence(Struct, array_like=True, gc=False):
     in_flight: int = 0
     """The number of unclosed trials that include the set."""
     solo_in_flight: int = 0
+    """The number of unclosed trials that have exactly this set."""
     expected_suspicious: float = 0.0
     """The number of suspicious responses that would be expected without faults."""
     reach_probability: float = 1.0
@@ -79,8 +82,8 @@ class SetEvidence(Struct, array_like=True, gc=False):
     def observe(self, failed: bool, threshold: float, baseline_rate: float = 0.0) -> None:
         """Update the hold test with a request that the set touched.
 
-        Requests must be observed in the order in which their trials were issued. In order of completion, slow failures
-        would be counted too late.
+        Requests must be observed in the order in which their trials were issued. If they were observed in the order of
+        completion, slow failures would be counted too late.
         """
         if self.is_significant:
             return
@@ -122,16 +125,16 @@ class SetEvidence(Struct, array_like=True, gc=False):
     def has_capacity(self) -> bool:
         """Whether another trial may include the set.
 
-        As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore fails
-        about once before it is suspected, however fast requests arrive.
+        As in TCP's slow start, the number of trials in flight doubles with each round trip. A weak spot therefore
+        causes only about one failed request before it is suspected, however fast requests arrive.
         """
         return self.in_flight <= self.touched_count - self.failed + (self.issued_count - self.touched_count) // 2
 
-    def reason_to_stop(self, noisy: bool) -> UndecidedReason:
+    def reason_to_stop(self, is_noisy: bool) -> UndecidedReason:
         """Return why more trials of the set are not worthwhile, or `UndecidedReason.NONE` if they are.
 
         Args:
-            noisy: Whether too many of the endpoint's requests fail without any fault.
+            is_noisy: Whether too many of the endpoint's requests fail without any fault.
         """
         allowance = _CACHE_ALLOWANCE if self.reach_probability < 1 else 1
         if self.is_significant:
@@ -143,11 +146,12 @@ class SetEvidence(Struct, array_like=True, gc=False):
             failures >= _MAX_FAILURES and failures >= _MAX_FAILURE_RATE * self.touched_count and self.e_value < 1
         )
         extra_touched = min(_MAX_EXTRA_TOUCHED, _EXTRA_TOUCHED_PER_EXPECTED_SUSPICIOUS * self.expected_suspicious)
-        max_touched = _MAX_TOUCHED_IF_NOISY if noisy else _MAX_TOUCHED + extra_touched
+        max_touched = _MAX_TOUCHED_IF_NOISY if is_noisy else _MAX_TOUCHED + extra_touched
         if self.touched_count >= max_touched or fails_too_often:
             return UndecidedReason.ERROR_TEXT if self.suspicious > self.failed else UndecidedReason.FAILS_SOMETIMES
 
-        # A set that has touched nothing continues until chance is ruled out, if that is possible within the limit.
+        # A set that has touched no request gets more trials until bad luck is ruled out as the cause, provided that the
+        # limit on issued trials allows enough of them.
         expected_touches = self.issued_count * self.reach_probability
         attainable_touches = allowance * _MAX_ISSUED * self.reach_probability
         if not self.touched_count and expected_touches < _EXPECTED_TOUCHES_TO_RULE_OUT <= attainable_touches:

@@ -1,6 +1,8 @@
-"""Operations on sets of faults, and the search space that all endpoints share.
+"""Operations on sets of faults, and the space of sets in which raftchaos searches for weak spots.
 
-A fault is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes.
+A *weak spot* is a minimal set of faults that breaks a service. `Exploration` holds the settings of that search. A fault
+is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes. A *global fault*
+(`everybody` in a candidate) cannot be limited to single requests.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class FaultSetIndex:
             self._remainders_by_fault.setdefault(fault, []).append(frozenset(faults) - {fault})
 
     def matches_with(self, faults: FaultSet, fault: int) -> bool:
-        """Return whether `faults` plus `fault` contains an indexed set that includes `fault`."""
+        """Return whether some indexed set includes `fault`, and has all its other faults in `faults`."""
         return any(remainder.issubset(faults) for remainder in self._remainders_by_fault.get(fault, ()))
 
     def matches(self, faults: FaultSet) -> bool:
@@ -57,7 +59,7 @@ class FaultSetIndex:
 
 
 class SearchSpace:
-    """The candidate faults, and the sets whose result is known for all endpoints."""
+    """The candidate faults, and the results that apply to all HTTP endpoints of the service."""
 
     def __init__(self, exploration: Exploration) -> None:
         self.exploration = exploration

@@ -1,12 +1,12 @@
 """Schedules global faults, and tests whether one of them breaks the service by itself.
 
 A *global fault* cannot be limited to single requests, so it affects all of them. The scheduler alternates between
-*phases* with one global fault and phases with none, each of random length. A *trial* is a request whose outcome the
-search tracks.
+*phases* with one global fault and phases with none, each of random length. A *trial* is a request whose outcome is
+tracked by the *search*, which looks for sets of faults that break the service.
 
-If requests start to fail under a global fault alone, its phase ends at once and a *randomization test* begins. Each
-block of that test has several short periods, of which one is chosen at random to have the fault. This confirms that the
-fault breaks the service while exposing all requests for only a few seconds.
+If requests that have only the global fault start to fail, the phase ends at once and a *randomization test* begins.
+Each block of that test has several short periods, of which one is chosen at random to have the fault. This confirms
+that the fault breaks the service while exposing all requests for only a few seconds.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _PERIOD_GAP_MS: Final = 300
 """The time between two periods of a block, in which no global fault is active."""
 _MAX_TEST_BLOCKS: Final = 8
 _MIN_GROWTH_PER_BLOCK: Final = 1.5
-"""A test is abandoned when its e-value falls below half of what this growth per block would give."""
+"""A test is abandoned if its evidence (`e_value`) falls below 0.5 * (this factor ** the number of blocks)."""
 _MAX_ABANDONED_TESTS: Final = 2
 _NOISY_TEST_WEIGHT: Final = 0.25
 """How much an abandoned test counts toward `_MAX_ABANDONED_TESTS` if requests also failed without the fault."""
@@ -81,6 +81,7 @@ class GlobalFaultState(Struct, array_like=True):
     """The state of the scheduler that is checkpointed for the next leader."""
 
     active_ms: dict[int, float] = {}
+    """The total time for which each global fault has been active."""
     abandoned_tests: dict[int, float] = {}
     """The weighted number of each fault's tests that ended without a finding."""
     test: RandomizationTest | None = None
@@ -120,12 +121,12 @@ class GlobalFaultScheduler:
         """Postpone the steady part of the phase, because a node lacks the active global fault."""
         self._steady_from_ms = max(self._steady_from_ms, now_ms + _PROPAGATION_MS / 2)
 
-    def advance(self, now_ms: float, waiting: list[int], has_work: Callable[[int | None], bool]) -> bool:
+    def advance(self, now_ms: float, waiting_faults: list[int], has_work: Callable[[int | None], bool]) -> bool:
         """Advance to `now_ms`, and return whether the phase changed, which invalidates the trials in flight.
 
         Args:
             now_ms: The search's current time.
-            waiting: The global faults that need further phases.
+            waiting_faults: The global faults that need further phases.
             has_work: Returns whether there is work under a given global fault, or under none.
         """
         if self.active is not None:
@@ -139,10 +140,10 @@ class GlobalFaultScheduler:
                 self._switch(now_ms, next_fault)
                 return True
         elif self.active is not None:
-            if now_ms >= self._until_ms or self.active not in waiting:
+            if now_ms >= self._until_ms or self.active not in waiting_faults:
                 self._pending_switch = now_ms + self._drain_ms, None
-        elif waiting and now_ms >= self._steady_from_ms and (now_ms >= self._until_ms or not has_work(None)):
-            self._pending_switch = now_ms + self._drain_ms, waiting[self._rng.below(len(waiting))]
+        elif waiting_faults and now_ms >= self._steady_from_ms and (now_ms >= self._until_ms or not has_work(None)):
+            self._pending_switch = now_ms + self._drain_ms, waiting_faults[self._rng.below(len(waiting_faults))]
         return False
 
     def _switch(self, now_ms: float, global_fault: int | None) -> None:
@@ -228,7 +229,8 @@ class GlobalFaultScheduler:
     def conclude_test(self, now_ms: float, test: RandomizationTest) -> None:
         """End a randomization test that has become significant or futile."""
         if test.is_futile:
-            weight = _NOISY_TEST_WEIGHT if test.arms[1].failed else 1.0
+            _, without_fault_arm = test.arms
+            weight = _NOISY_TEST_WEIGHT if without_fault_arm.failed else 1.0
             self.state.abandoned_tests[test.fault] = self.state.abandoned_tests.get(test.fault, 0) + weight
         self.state.test = None
         self._switch(now_ms, None)

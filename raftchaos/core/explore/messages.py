@@ -1,8 +1,9 @@
 """The messages between the search for weak spots, which runs on the leader, and the proxies.
 
-A *trial* is one request with a chosen set of faults. The leader sends each node an `Assignment` of trial tokens. The
-*entry*, the proxy in front of the service, attaches each token to one request in a header that the services propagate,
-and the other proxies inject the faults that the token names. Nodes send the outcomes back in a `TrialReport`.
+A *weak spot* is a minimal set of faults that breaks a service. A *trial* is one request with a chosen set of faults.
+The leader sends each node an `Assignment` of trial tokens. The *entry*, the proxy in front of the service, attaches
+each token to one request in a header that the services propagate, and the other proxies inject the faults that the
+token names. Nodes send the outcomes back in a `TrialReport`.
 
 A *global fault* cannot be limited to single requests, so it affects all requests while an assignment names it.
 Assignments expire, so no request gets a fault once the leader is gone.
@@ -112,7 +113,7 @@ class ProxyObservation(Record, frozen=True, array_like=True):
 
 
 class InjectionCounts(Record, frozen=True, array_like=True):
-    """The effect of one candidate fault. A fault may have none if it does not suit the protocol or the responses."""
+    """The effect of one candidate fault. There may be no effect if the fault does not apply to the traffic."""
 
     fault: FaultIndex
     effect_count: Count
@@ -134,7 +135,9 @@ class TrialReport(Record, frozen=True, omit_defaults=True):
     global_fault: FaultIndex | None = None
     """The global fault that has been active on this node without interruption since the last report."""
     oldest_open_trial: Count | None = None
-    """The lowest trial number in flight at the entry, or None if unknown. Expired trials with lower numbers were lost.
+    """The lowest trial number in flight at the entry, or None if that is unknown.
+
+    A trial with a lower number was lost if it has expired and has no outcome.
     """
 
 
@@ -144,10 +147,16 @@ def endpoint_families(endpoint: str) -> list[str]:
     Each pattern has `WILDCARD` in place of one path segment, or of several trailing segments.
     """
     segments = endpoint.split("/", _MAX_PATH_SEGMENTS)
-    last = len(segments) - 1
-    single = ["/".join((*segments[:index], WILDCARD, *segments[index + 1 :])) for index in range(last, 0, -1)]
-    trailing = ["/".join((*segments[:index], WILDCARD, WILDCARD)) for index in range(last - 1, 0, -1)]
-    return [name for name in dict.fromkeys((*single, *trailing)) if len(name) <= limits.MAX_ENDPOINT_LENGTH]
+    last_index = len(segments) - 1
+    single_wildcards = [
+        "/".join((*segments[:index], WILDCARD, *segments[index + 1 :])) for index in range(last_index, 0, -1)
+    ]
+    trailing_wildcards = ["/".join((*segments[:index], WILDCARD, WILDCARD)) for index in range(last_index - 1, 0, -1)]
+    return [
+        name
+        for name in dict.fromkeys((*single_wildcards, *trailing_wildcards))
+        if len(name) <= limits.MAX_ENDPOINT_LENGTH
+    ]
 
 
 def merge_reports(reports: Sequence[TrialReport]) -> TrialReport:

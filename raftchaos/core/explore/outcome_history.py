@@ -24,7 +24,7 @@ _SEVERITIES: Final = ((0.95, 0.7), (0.5, 0.2), (0.2, 0.1))
 STREAK_LIKELIHOOD: Final = tuple(
     sum(weight * (1 - rate) ** streak for rate, weight in _SEVERITIES) for streak in range(32)
 )
-"""The probability that a weak spot lets a streak of requests succeed, indexed by the length of the streak."""
+"""The probability that n consecutive requests succeed although they have a weak spot's faults, indexed by n."""
 _MAX_LOG_LIKELIHOOD_RATIO: Final = 200.0  # This keeps `exp` from overflowing.
 
 
@@ -33,11 +33,11 @@ class OutcomeHistory:
 
     def __init__(self) -> None:
         self._count = 0
-        self._touched: dict[int, int] = {}
-        self._reached: dict[str, int] = {}
-        self._failed = 0
+        self._touched: dict[int, int] = {}  # For each fault, the mask of the trials that it touched.
+        self._reached: dict[str, int] = {}  # For each proxy, the mask of the trials that reached it.
+        self._failed = 0  # The mask of the failed trials.
 
-    def add(self, touched: FaultSet, reached: Iterable[str], failed: bool) -> None:
+    def add(self, reached_faults: FaultSet, reached_proxies: Iterable[str], failed: bool) -> None:
         """Record a trial, and drop the older half of the history if it is full."""
         if self._count == 2 * _KEPT_TRIALS:
             self._count = _KEPT_TRIALS
@@ -46,9 +46,9 @@ class OutcomeHistory:
             self._failed >>= _KEPT_TRIALS
         bit = 1 << self._count
         self._count += 1
-        for fault in touched:
+        for fault in reached_faults:
             self._touched[fault] = self._touched.get(fault, 0) | bit
-        for proxy in reached:
+        for proxy in reached_proxies:
             self._reached[proxy] = self._reached.get(proxy, 0) | bit
         if failed:
             self._failed |= bit
@@ -61,7 +61,7 @@ class OutcomeHistory:
         return mask
 
     def untouched_by(self, sets: Iterable[FaultSet]) -> int:
-        """Return the mask of the trials that none of these sets touched in full."""
+        """Return the mask of all trials except those that were touched by every fault of one of these sets."""
         mask = self.touched_by(())
         for faults in sets:
             mask &= ~self.touched_by(faults)

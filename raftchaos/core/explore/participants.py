@@ -1,7 +1,8 @@
-"""Decides which nodes take part in a search for weak spots, and how long to wait for missing ones.
+"""Decides which nodes take part in a search for weak spots, and how long to wait for missing nodes.
 
-A node takes part if it runs one of the search's proxies: the *entry*, which is in front of the service, or a proxy that
-may get faults.
+A *weak spot* is a minimal set of faults that breaks a service, and `Exploration` holds the settings of the search. A
+node takes part if it runs one of the search's proxies: the *entry*, which is in front of the service, or a proxy that
+may get faults. A *run* is one node's part in the search, and a node's *slot* tracks the state of its runs.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 
 _RECOVERY_TIMEOUT_MS: Final = 60_000
-"""The time allowed for a peer to restart, or for a lost node to return."""
+"""The time allowed for a node to restart, or for a lost node to return."""
 _START_TIMEOUT_MS: Final = 10_000
 """The time allowed for a healthy node to start its run."""
 
@@ -31,31 +32,36 @@ def _proxy_names(exploration: Exploration) -> set[str]:
 
 
 def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Return the named nodes that run one of the search's proxies. A sequential search does not use the entry."""
-    needed = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
-    return tuple(name for name in names if not needed.isdisjoint(nodes[name].proxies))
+    """Return the named nodes that run one of the search's proxies.
+
+    A sequential search applies each set of faults to all requests, and does not use the entry.
+    """
+    needed_proxies = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
+    return tuple(name for name in names if not needed_proxies.isdisjoint(nodes[name].proxies))
 
 
 def check_proxies_exist(
     nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration
 ) -> list[CommandResult]:
     """Return a refusal if the search needs a proxy that none of the named nodes runs, and otherwise an empty list."""
-    available = {proxy for name in names for proxy in nodes[name].proxies}
-    missing = sorted(_proxy_names(exploration) - available)
-    if not missing:
+    available_proxies = {proxy for name in names for proxy in nodes[name].proxies}
+    missing_proxies = sorted(_proxy_names(exploration) - available_proxies)
+    if not missing_proxies:
         return []
-    alternatives = f"they have: {results.join_names(sorted(available))}" if available else "they have none"
-    message = f"no target of the search has the proxy {results.join_names(missing)} ({alternatives})"
+    alternatives = (
+        f"they have: {results.join_names(sorted(available_proxies))}" if available_proxies else "they have none"
+    )
+    message = f"no target of the search has the proxy {results.join_names(missing_proxies)} ({alternatives})"
     hint = RunCommand("correct the name or targetNodes, or add the proxy", "raftchaos proxy add")
     return [results.refuse(results.REFUSED, message, hint=hint)]
 
 
 def absent_proxies(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, ...]:
     """Return the sorted names of the search's proxies that are currently active on no node."""
-    active = {
+    active_proxies = {
         name.removeprefix(PROXY_TARGET_PREFIX) for run in runs if run.status is RunStatus.ACTIVE for name in run.targets
     }
-    return tuple(sorted(_proxy_names(exploration) - active))
+    return tuple(sorted(_proxy_names(exploration) - active_proxies))
 
 
 def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
@@ -70,8 +76,8 @@ def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
         or task.exploration_progress.end_reason
     ):
         return False
-    starting = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
-    if any(now_ms - run.planned_ms < _START_TIMEOUT_MS for run in starting):
+    starting_runs = (run for run in runs if run.status in (RunStatus.PLANNED, RunStatus.GRANTED))
+    if any(now_ms - run.planned_ms < _START_TIMEOUT_MS for run in starting_runs):
         return False
     last_loss_ms = max((run.ended_ms for run in runs), default=0)
     return now_ms - last_loss_ms >= _RECOVERY_TIMEOUT_MS or not absent_proxies(task.orchestration.explore, runs)
@@ -83,13 +89,11 @@ def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
     assert task.orchestration.explore is not None
     entry = task.orchestration.explore.entry
     entry_nodes = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
-    unsettled = {name: slot for name in entry_nodes if (slot := progress.state(0, name)) in UNSETTLED_STATES}
-    if any(slot is SlotState.OPEN or state.nodes[name].schedulable for name, slot in unsettled.items()):
+    unsettled_slots = {name: slot for name in entry_nodes if (slot := progress.state(0, name)) in UNSETTLED_STATES}
+    if any(slot is SlotState.OPEN or state.nodes[name].schedulable for name, slot in unsettled_slots.items()):
         return False
-    if not unsettled:
+    if not unsettled_slots:
         return True
-    run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled)
-    return (
-        now_ms - max(task.started_ms, task.awaiting_health_since_ms, state.leader_ms, *run_ends_ms)
-        >= _RECOVERY_TIMEOUT_MS
-    )
+    run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled_slots)
+    waiting_since_ms = max(task.started_ms, task.awaiting_health_since_ms, state.leader_ms, *run_ends_ms)
+    return now_ms - waiting_since_ms >= _RECOVERY_TIMEOUT_MS

@@ -1,7 +1,7 @@
 """Estimates the request rates of endpoints, and divides the participants among the endpoints.
 
-*Participants* are the requests that the search for weak spots turns into *trials*, by giving each a set of faults. The
-leader sends trials to the nodes in batches called *assignments*.
+*Participants* are the requests that the search for weak spots (sets of faults that break a service) turns into
+*trials*, by giving each a set of faults. The leader sends trials to the nodes in batches called *assignments*.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MIN_PARTICIPANT_RATE: Final = 0.05
 _DECAY_TIME_MS: Final = 8_000
 _REPORT_INTERVAL_SECONDS: Final = 0.25
 _MAX_PARTICIPANTS_PER_SECOND: Final = 300
-"""The limit for all endpoints together. More participants would load the leader and save little time."""
+"""The limit for all endpoints together. More participants would burden the leader and save little time."""
 
 
 class DecayingRate:
@@ -54,16 +54,15 @@ def allocate_shares(rates: Mapping[str, float], weights: Mapping[str, float], ov
     allocation = {}
     names = sorted(rates, key=lambda name: rates[name] / weights[name])
     for index, name in enumerate(names):
-        rate = max(rates[name], 1e-6)
-        allocation[name] = min(
-            max_share, unallocated * weights[name] / sum(weights[other] for other in names[index:]) / rate
-        )
+        rate = max(rates[name], 1e-6)  # The lower bound avoids a division by zero.
+        remaining_weight = sum(weights[other] for other in names[index:])
+        allocation[name] = min(max_share, unallocated * weights[name] / remaining_weight / rate)
         unallocated = max(0.0, unallocated - allocation[name] * rate)
     return allocation
 
 
 def trials_per_assignment(participants_per_second: float) -> int:
-    """Return a number of trials that usually lasts until the next assignment.
+    """Return how many trials a node needs so that it rarely runs out before the next assignment.
 
     This is about the 90th percentile of a Poisson distribution: its mean plus 1.3 standard deviations.
     """

@@ -1,13 +1,15 @@
 """Limits how much of a search's findings the replicated state stores, and how often they are written.
 
-While a search for weak spots runs, `is_write_due` decides when its findings go into the log. Changes that the next
-leader must know are written promptly, and others at a limited byte rate.
+An *exploration* is a search for *weak spots*: minimal sets of faults that break a service. While the search runs,
+`is_write_due` decides when its findings go into the replicated log. Changes that the next leader must know are written
+promptly, and other changes are written at a limited byte rate.
 
 When the summary of a finished task is too large, `without_parameters` and `truncate_findings` shrink it, down to the
 totals and the first weak spots.
 
-*Candidates* are the faults that the search may inject. In the findings, `cells` are the results of the fault sets, and
-`turn` is the fault that currently affects all requests.
+*Candidates* are the faults that the search may inject. In the findings, `cells` are the results of the fault sets,
+`reach` says which proxies the search's header arrives at, `strains` are the faults that multiply retries or concurrent
+requests, and `turn` is the fault that currently affects all requests.
 """
 
 from __future__ import annotations
@@ -71,6 +73,6 @@ def is_write_due(task: Task, findings: Findings, age_seconds: float) -> bool:
 
 
 def _critical_state(findings: Findings) -> object:
-    """Return the state without which the next leader would repeat harmful trials or exceed the failure budget."""
+    """Return what the next leader must know to avoid repeating harmful faults or failing too many requests."""
     suspected = [cell.faults for cell in findings.cells if cell.state is FaultSetState.SUSPECTED]
     return findings.failed, len(findings.weak_spots), suspected, findings.turn, findings.ending

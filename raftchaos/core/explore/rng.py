@@ -1,4 +1,4 @@
-"""A seeded pseudorandom number generator, which makes a search reproducible."""
+"""A seeded pseudorandom number generator, which makes the random choice of faults reproducible."""
 
 from __future__ import annotations
 

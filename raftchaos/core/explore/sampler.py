@@ -5,8 +5,8 @@ once. A set of faults is *open* while it needs more trials, and *screened* once 
 *weak spot* (a minimal set that breaks the service). A *global fault* affects all requests while it is active.
 
 The sampler takes the least examined open set from a priority queue, and then greedily adds the faults that cover the
-most open pairs, as in the construction of a covering array. It stops before the trial becomes likely to fail or to be
-late, so that one successful request is evidence for many sets.
+most open pairs, as in the construction of a covering array. One successful request is then evidence for many sets. The
+sampler stops adding faults before the trial becomes likely to fail or to be late.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class FaultSampler:
         """The sets of trials that came back unused, which are issued again first."""
 
     def prepare(self, suspects: set[FaultSet]) -> None:
-        """Update the queues before an assignment is built. Sets that contain one of `suspects` are not sampled."""
+        """Update the queues before a batch of trials. Sets that contain a suspected weak spot are not sampled."""
         endpoint = self.endpoint
         requeued = self._throttled
         self._throttled = []
@@ -73,7 +73,8 @@ class FaultSampler:
             requeued = requeued + self._blocked
             self._blocked = []
         for entry in requeued:
-            heappush(self._queues[endpoint.space.global_fault_in(entry[2])], entry)
+            _, _, faults = entry
+            heappush(self._queues[endpoint.space.global_fault_in(faults)], entry)
         if self._sets_version != endpoint.sets_version:
             self._sets_version = endpoint.sets_version
             self._queues = {}
@@ -93,23 +94,27 @@ class FaultSampler:
     def _rank(self, faults: FaultSet, evidence: SetEvidence, extra_trials: int = 0) -> float:
         """Return how well a set has been examined, discounted if it is a likely weak spot.
 
-        The likeliest weak spots are sets that break a fallback, and sets whose delays add up to too much.
+        The likeliest weak spots are sets that break a fallback, and sets whose combined delay approaches the latency
+        limit.
         """
         endpoint = self.endpoint
-        examined = evidence.weighted_trial_count + extra_trials
+        trial_count = evidence.weighted_trial_count + extra_trials
         if len(faults) == 1 or evidence.streak >= SCREENING_TRIALS:
-            return examined
+            return trial_count
         expected_ms = endpoint.baseline.median_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
         is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.space.exploration.late_ms or inf)
         if is_slow or not all(endpoint.call_graph.leads_to((), fault) for fault in faults):
-            return examined / _LIKELY_WEAK_SPOT_BOOST
-        return examined
+            return trial_count / _LIKELY_WEAK_SPOT_BOOST
+        return trial_count
 
     def has_open_sets(self, global_fault: int | None) -> bool:
         """Return whether any set needs trials under this global fault."""
         queue = self._queues.get(global_fault, [])
         endpoint = self.endpoint
-        while queue and not self._is_open(queue[0][2]):
+        while queue:
+            _, _, first_set = queue[0]
+            if self._is_open(first_set):
+                break
             heappop(queue)
         deferred = (faults for _, _, faults in (*self._throttled, *self._blocked))
         return bool(queue) or any(
@@ -123,7 +128,10 @@ class FaultSampler:
     def lowest_rank(self, global_fault: int | None) -> float:
         """Return roughly how many trials the least examined open set has had under this global fault."""
         queue = self._queues.get(global_fault)
-        return queue[0][0] if queue else 0.0
+        if not queue:
+            return 0.0
+        rank, _, _ = queue[0]
+        return rank
 
     def is_screened(self, global_fault: int | None) -> bool:
         """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
@@ -249,11 +257,11 @@ class FaultSampler:
             if best_fault is None:
                 break
             _, risk = scores.pop(best_fault)
-            excluded = any(
+            is_excluded = any(
                 index.matches_with(faults, best_fault)
                 for index in (space.weak_spots, self._suspects, space.suspicious_sets)
             )
-            if not excluded and endpoint.call_graph.leads_to(faults, best_fault):
+            if not is_excluded and endpoint.call_graph.leads_to(faults, best_fault):
                 faults = with_fault(faults, best_fault)
                 risk_budget -= risk
                 budget_ms -= extra_ms[best_fault]
@@ -269,21 +277,20 @@ class FaultSampler:
             evidence.failed >= _MIN_FAILURES_TO_ISOLATE
             and evidence.failed > evidence.touched_count * tolerated_failure_rate
         )
-        is_masked = (
-            evidence.issued_count >= 4 + 8 * evidence.touched_count
-        )  # Few of its trials reach all of its proxies.
+        # A set is masked if few of its trials reach all of its proxies.
+        is_masked = evidence.issued_count >= 4 + 8 * evidence.touched_count
         return evidence.has_capacity and not fails_often and not is_masked
 
-    def _rescore(self, scores: dict[int, tuple[float, float]], added: int) -> dict[int, tuple[float, float]]:
-        """Return the gain and risk of each fault that remains eligible once `added` is part of the trial."""
+    def _rescore(self, scores: dict[int, tuple[float, float]], added_fault: int) -> dict[int, tuple[float, float]]:
+        """Return the gain and risk of each fault that remains eligible once `added_fault` is in the trial."""
         evidence_by_set = self.endpoint.evidence
         proxy_of = self.endpoint.space.proxy_by_fault
         new_scores = {}
         for fault, (gain, risk) in scores.items():
-            pair = (fault, added) if fault < added else (added, fault)
+            pair = (fault, added_fault) if fault < added_fault else (added_fault, fault)
             evidence = evidence_by_set.get(pair)
             if evidence is None or evidence.is_significant:
-                if proxy_of[fault] != proxy_of[added]:
+                if proxy_of[fault] != proxy_of[added_fault]:
                     new_scores[fault] = gain, risk
             elif self._is_combinable(evidence):
                 new_scores[fault] = gain + 1 / (1 + evidence.weighted_trial_count), risk + _failure_risk(pair, evidence)

@@ -1,5 +1,8 @@
 """Schedules the search for weak spots across the endpoints of a service.
 
+A *weak spot* is a minimal set of faults that breaks the service. The search looks for such sets with *trials*, which
+are requests with chosen faults. A suspected set gets *diagnostic trials* and then a statistical *paired test*.
+
 The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get faults)
 among them by weight, and decides which endpoints have enough traffic to be worth waiting for. An *endpoint* is a method
 and a path pattern, and a *family* is a group of similar endpoints that are searched as one. A set of faults *holds*
@@ -25,7 +28,10 @@ from raftchaos.core.explore.sampler import FaultSampler
 _MAX_KNOWN_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
 _MIN_FAMILY_SIZE: Final = 12
 _MAX_FAMILY_RATE_RATIO: Final = 5
-"""An endpoint this many times busier than the median stays out of a family, such as an index among product pages."""
+"""An endpoint is not merged into a family if it is more than this many times as busy as the median member.
+
+This keeps an index page apart from the product pages next to it, for example.
+"""
 _RARE_PARTICIPANTS_PER_SECOND: Final = 0.5
 """The search does not wait for the hold tests of an endpoint below this rate, if other endpoints are much busier."""
 
@@ -68,18 +74,20 @@ class EndpointScheduler:
             return self.endpoints[family]
         baseline = Baseline()
         if len(self.endpoints) >= _MAX_KNOWN_ENDPOINTS:
-            replaceable = {
+            replaceable_rates = {
                 key: endpoint.request_rate(now_ms) for key, endpoint in self.endpoints.items() if not endpoint.evidence
             }
-            if not replaceable:
+            if not replaceable_rates:
                 return None
-            merged = _find_family(patterns, replaceable)
-            if merged:
-                name, replaced = merged
-                baseline.non_participants = sum(self.endpoints[member].baseline.non_participants for member in replaced)
+            new_family = _find_family(patterns, replaceable_rates)
+            if new_family:
+                name, replaced_names = new_family
+                baseline.non_participants = sum(
+                    self.endpoints[member].baseline.non_participants for member in replaced_names
+                )
             else:
-                replaced = [min(replaceable, key=replaceable.__getitem__)]
-            for old_name in replaced:
+                replaced_names = [min(replaceable_rates, key=replaceable_rates.__getitem__)]
+            for old_name in replaced_names:
                 del self.endpoints[old_name], self.samplers[old_name]
         self.endpoints[name] = EndpointState(name, self._space, baseline, {})
         self.samplers[name] = FaultSampler(self.endpoints[name], self._rng)
@@ -91,23 +99,23 @@ class EndpointScheduler:
         self.samplers[endpoint.name].prepare({*self._confirmer.under_test.sets, *endpoint.triage.suspects})
         return self.samplers[endpoint.name]
 
-    def rebalance(self, now_ms: float, global_fault: int | None, focus: str | None) -> None:
-        """Divide the participants among the endpoints. If `focus` names an endpoint, all others count as idle."""
+    def rebalance(self, now_ms: float, global_fault: int | None, focus_endpoint: str | None) -> None:
+        """Divide the participants among the endpoints. If `focus_endpoint` is given, all others count as idle."""
         rates = {name: endpoint.request_rate(now_ms) for name, endpoint in self.endpoints.items()}
-        if focus is None:
+        if focus_endpoint is None:
             weights = {name: self._weight(endpoint, global_fault) for name, endpoint in self.endpoints.items()}
         else:
-            weights = {name: _BASE_WEIGHT if name == focus else _IDLE_WEIGHT for name in self.endpoints}
+            weights = {name: _BASE_WEIGHT if name == focus_endpoint else _IDLE_WEIGHT for name in self.endpoints}
         weighted_shares = allocate_shares(rates, weights, self._space.exploration.customers_share)
         even_shares = allocate_shares(rates, dict.fromkeys(rates, 1.0), self._space.exploration.customers_share)
         for name, endpoint in self.endpoints.items():
             max_share = endpoint.breaker.max_share
             weighted_shares[name] = min(weighted_shares[name], max_share)
             endpoint.participant_rate = rates[name] * min(max(weighted_shares[name], even_shares[name]), max_share)
-        ranked = sorted(
+        ranked_names = sorted(
             rates, key=lambda name: (weights[name] == _IDLE_WEIGHT or rates[name] < MIN_PARTICIPANT_RATE, -rates[name])
         )
-        self.shares = {name: weighted_shares[name] for name in ranked[: limits.MAX_EXPLORE_ENDPOINTS]}
+        self.shares = {name: weighted_shares[name] for name in ranked_names[: limits.MAX_EXPLORE_ENDPOINTS]}
 
     def _weight(self, endpoint: EndpointState, global_fault: int | None) -> float:
         if endpoint.baseline.controls < INITIAL_CONTROLS:

@@ -1,5 +1,7 @@
 """The sequential search for weak spots, for services that do not propagate a request header.
 
+A *weak spot* is a minimal set of faults that breaks a service. A *run* is one step of a task on one node.
+
 Without a header, faults cannot be limited to single requests. Each set of faults is therefore a step that affects all
 requests, and the task's probes decide whether the service survived that step. The search's state is derived from the
 task's runs, so any leader can continue the search.
@@ -55,7 +57,7 @@ def set_states(progress: Progress) -> Iterator[tuple[int, FaultSet, FaultSetStat
     for index, step in enumerate(progress.task.orchestration.steps):
         faults = step.fault_set
         subset_states = [state_by_set.get(subset) for subset in combinations(faults, len(faults) - 1)]
-        # If no subset was reached in full, none of them can divert a request to the remaining fault.
+        # If no request met all faults of any subset, no request can meet all faults of this set.
         if all(state is FaultSetState.NEVER_TOGETHER for state in subset_states):
             state_by_set[faults] = FaultSetState.NEVER_TOGETHER
         elif all(state in (*_HARMLESS, FaultSetState.OPEN) for state in subset_states):
@@ -108,9 +110,9 @@ def record_evaluated_set(
     may be the cause. The first evaluation is then replaced by an unclear one.
     """
     counts = dict(task.exploration_progress.step_counts)
-    confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.needs_recovery)
+    is_confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.needs_recovery)
     is_first_attempt = command.step not in counts and not task.exploration_progress.end_reason
-    should_repeat = is_first_attempt and confounded and command.survival is not Survival.BROKE
+    should_repeat = is_first_attempt and is_confounded and command.survival is not Survival.BROKE
     counts[command.step] = max(
         command.probe_counts,
         key=lambda probe_counts: (probe_counts.bad, probe_counts.asked),
@@ -127,7 +129,10 @@ def record_evaluated_set(
 
 
 def findings_of(progress: Progress) -> Findings:
-    """Return the findings of the sets that have finished. They depend only on the runs, not on the current time."""
+    """Return the findings of the sets that have finished. They depend only on the runs, not on the current time.
+
+    In the counts of a step, `asked` is the number of requests and `bad` the number of failed requests.
+    """
     task = progress.task
     sets = list(set_states(progress))
     steps = task.orchestration.steps
@@ -138,14 +143,16 @@ def findings_of(progress: Progress) -> Findings:
         return max(at_ms - task.started_ms, 0) / 1000
 
     def arms(faults: FaultSet) -> Iterator[ArmResult]:
+        """Yield the request counts of a set, and of each nonempty subset that lacks one of its faults."""
         for subset in (faults, *filter(None, combinations(faults, len(faults) - 1))):
-            yield ArmResult(subset, counts_by_set[subset].asked, counts_by_set[subset].bad, 0, 0.0)
+            subset_counts = counts_by_set[subset]
+            yield ArmResult(subset, subset_counts.asked, subset_counts.bad, 0, 0.0)
 
-    remaining = [index for index, _, state in sets if state is FaultSetState.OPEN]
+    open_steps = [index for index, _, state in sets if state is FaultSetState.OPEN]
     requests = sum(step_counts.asked for step_counts in counts.values())
     if task.exploration_progress.end_reason == run_reasons.FAILURE_BUDGET_SPENT:
         ending = ExplorationEndReason.BUDGET
-    elif remaining:
+    elif open_steps:
         ending = ExplorationEndReason.NONE
     else:
         ending = ExplorationEndReason.SETTLED
@@ -164,7 +171,7 @@ def findings_of(progress: Progress) -> Findings:
             for _, faults, state in sets
             if len(faults) <= 2 and state is not FaultSetState.OPEN
         ),
-        remaining_seconds=sum(steps[index].delay_before_seconds + steps[index].duration_seconds for index in remaining)
+        remaining_seconds=sum(steps[index].delay_before_seconds + steps[index].duration_seconds for index in open_steps)
         or None,
         ending=ending,
     )

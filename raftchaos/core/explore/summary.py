@@ -1,11 +1,12 @@
 """Summarizes the state of a search for weak spots for its users.
 
-The search marks single requests (*trials*) with a token in a header, which names the faults to inject. *Control trials*
-get no faults, and *non-participants* get no token. A set of faults *holds* if it is proven harmless, and is *open*
-while it needs more trials.
+A *weak spot* is a minimal set of faults that breaks a service, and a *global fault* affects all requests while it is
+active. The search marks single requests (*trials*) with a token in a header, which names the faults to inject. *Control
+trials* get no faults, and *non-participants* get no token. A set of faults *holds* if it is proven harmless, and is
+*open* while it needs more trials.
 
 The summary has three parts. A *cell* is the result of one fault or one pair of faults. The *reach* says, for each
-proxy, whether the header with the trial token arrives there. A *strain* (`LoadAmplification`) is a fault that
+proxy, whether the header with the trial token arrives there. A *load amplification*, or *strain*, is a fault that
 multiplies retries or concurrent requests.
 """
 
@@ -71,7 +72,7 @@ def header_reach(
     space: SearchSpace, totals_by_proxy: Mapping[str, ProxyTotals], endpoints: Sequence[EndpointState]
 ) -> tuple[ProxyReach, ...]:
     """Return how well the trial header propagates to each proxy. This is meaningful only after enough trials."""
-    entries = []
+    reach_per_proxy = []
     for proxy in space.faults_by_proxy:
         totals = totals_by_proxy.get(proxy, ProxyTotals())
         if not totals.requests:
@@ -82,8 +83,8 @@ def header_reach(
             propagation = (
                 HeaderPropagation.SOMETIMES if _loses_header(proxy, totals, endpoints) else HeaderPropagation.ARRIVES
             )
-        entries.append(ProxyReach(proxy, propagation, totals.requests, totals.with_token, totals.grpc_calls))
-    return tuple(entries)
+        reach_per_proxy.append(ProxyReach(proxy, propagation, totals.requests, totals.with_token, totals.grpc_calls))
+    return tuple(reach_per_proxy)
 
 
 def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointState]) -> bool:
@@ -112,9 +113,9 @@ def build_fault_set_results(
     space: SearchSpace,
     endpoints: Sequence[EndpointState],
     spots: Sequence[WeakSpot],
-    suspected: Mapping[FaultSet, tuple[int, int]],
+    counts_by_suspected_set: Mapping[FaultSet, tuple[int, int]],
     propagation_by_proxy: Mapping[str, HeaderPropagation],
-    ended: bool,
+    has_ended: bool,
 ) -> Iterator[FaultSetResult]:
     """Yield the cell of each fault and pair that needs a result.
 
@@ -122,19 +123,21 @@ def build_fault_set_results(
         space: The search space.
         endpoints: All known endpoints.
         spots: The confirmed weak spots.
-        suspected: The sets under test, each with its numbers of requests and failures.
+        counts_by_suspected_set: The sets under test, each with its numbers of requests and failures.
         propagation_by_proxy: How the header propagates to each proxy. Empty if that is not known yet.
-        ended: Whether the search is complete, so that no set is open any longer.
+        has_ended: Whether the search is complete, so that no set is open any longer.
     """
     max_size = min(2, space.exploration.at_once)
     evidence_by_set: dict[FaultSet, list[tuple[EndpointState, SetEvidence]]] = {}
     for endpoint in endpoints:
         for faults, evidence in _evidence_up_to(endpoint, max_size):
             evidence_by_set.setdefault(faults, []).append((endpoint, evidence))
-    broken = {spot.faults: spot.arms[0] for spot in spots}
+    arm_by_weak_spot = {spot.faults: spot.arms[0] for spot in spots}
     for faults in (cell.faults for cell in fault_sets_to_settle(space.exploration, Findings(weak_spots=tuple(spots)))):
-        if faults in broken:
-            yield FaultSetResult(faults, FaultSetState.BROKEN, broken[faults].requests, broken[faults].failed)
+        if faults in arm_by_weak_spot:
+            yield FaultSetResult(
+                faults, FaultSetState.BROKEN, arm_by_weak_spot[faults].requests, arm_by_weak_spot[faults].failed
+            )
         elif space.suspicious_sets.matches(faults):
             yield FaultSetResult(
                 faults,
@@ -142,10 +145,10 @@ def build_fault_set_results(
                 *_total_counts(evidence_by_set.get(faults, ())),
                 UndecidedReason.ERROR_TEXT,
             )
-        elif faults in suspected and not ended:
-            yield FaultSetResult(faults, FaultSetState.SUSPECTED, *suspected[faults])
+        elif faults in counts_by_suspected_set and not has_ended:
+            yield FaultSetResult(faults, FaultSetState.SUSPECTED, *counts_by_suspected_set[faults])
         elif faults in evidence_by_set:
-            yield _merge_endpoints(faults, evidence_by_set[faults], ended)
+            yield _merge_endpoints(faults, evidence_by_set[faults], has_ended)
         elif propagation_by_proxy:
             yield _unexamined_cell(space, faults, propagation_by_proxy)
 
@@ -159,32 +162,36 @@ def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[Fa
 
 
 def _total_counts(results: Sequence[tuple[EndpointState, SetEvidence]]) -> tuple[int, int]:
-    """Return the numbers of touched and of failed requests, summed over the endpoints."""
+    """Return how many requests reached all of a set's faults and how many failed, summed over the endpoints."""
     return sum(evidence.touched_count for _, evidence in results), sum(evidence.failed for _, evidence in results)
 
 
-def downgrade_if_ineffective(injected: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
+def downgrade_if_ineffective(injection_counts: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
     """Turn a held cell into an undecided one if some fault had an effect on at most half of its requests."""
-    counts = (injected.get(fault, (0, 0)) for fault in cell.faults)
-    if cell.state is FaultSetState.HELD and any(2 * changed <= answered for changed, answered in counts):
+    counts = (injection_counts.get(fault, (0, 0)) for fault in cell.faults)
+    if cell.state is FaultSetState.HELD and any(
+        2 * effects <= completed_requests for effects, completed_requests in counts
+    ):
         return FaultSetResult(
             cell.faults, FaultSetState.UNDECIDED, cell.touched, cell.failed, UndecidedReason.NO_EFFECT
         )
     return cell
 
 
-def _merge_endpoints(faults: FaultSet, results: list[tuple[EndpointState, SetEvidence]], ended: bool) -> FaultSetResult:
+def _merge_endpoints(
+    faults: FaultSet, results: list[tuple[EndpointState, SetEvidence]], has_ended: bool
+) -> FaultSetResult:
     """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no healthy one."""
-    relevant = [
+    relevant_results = [
         (endpoint, evidence) for endpoint, evidence in results if evidence.holds or not endpoint.baseline.is_unhealthy
     ]
-    relevant = relevant or results
+    relevant_results = relevant_results or results
     cell_state = _STATE_PRECEDENCE[0]
     reason = UndecidedReason.NONE
-    for endpoint, evidence in relevant:
+    for endpoint, evidence in relevant_results:
         if evidence.holds:
             state = FaultSetState.HELD
-        elif not ended and not endpoint.baseline.is_unhealthy and endpoint.is_open(faults, evidence):
+        elif not has_ended and not endpoint.baseline.is_unhealthy and endpoint.is_open(faults, evidence):
             state = FaultSetState.OPEN
         elif evidence.is_unreachable and evidence.reason_to_stop(endpoint.noisy):
             state = FaultSetState.NEVER_TOGETHER
@@ -199,7 +206,7 @@ def _merge_endpoints(faults: FaultSet, results: list[tuple[EndpointState, SetEvi
     return FaultSetResult(
         faults,
         cell_state,
-        *_total_counts(relevant),
+        *_total_counts(relevant_results),
         reason if cell_state is FaultSetState.UNDECIDED else UndecidedReason.NONE,
     )
 
@@ -209,21 +216,23 @@ def _unexamined_cell(
 ) -> FaultSetResult:
     """Return the cell of a set that no endpoint examines.
 
-    The set is undecided if requests might use its proxies unnoticed: tokens do not arrive there, or all its faults are
-    global.
+    The set is undecided if requests might use its proxies without the search noticing. That is possible if tokens do
+    not arrive at one of the proxies, or if all of the set's faults are global.
     """
     tokens_invisible = any(
         fault not in space.global_faults and propagation_by_proxy[space.proxy_by_fault[fault]] in _TOKENS_INVISIBLE
         for fault in faults
     )
-    unused = any(propagation_by_proxy[space.proxy_by_fault[fault]] is HeaderPropagation.UNUSED for fault in faults)
-    if not unused and (tokens_invisible or space.global_faults.issuperset(faults)):
+    has_unused_proxy = any(
+        propagation_by_proxy[space.proxy_by_fault[fault]] is HeaderPropagation.UNUSED for fault in faults
+    )
+    if not has_unused_proxy and (tokens_invisible or space.global_faults.issuperset(faults)):
         return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
     return FaultSetResult(faults, FaultSetState.NEVER_TOGETHER, 0, 0)
 
 
 def with_usage_count(space: SearchSpace, endpoints: Sequence[EndpointState], cell: FaultSetResult) -> FaultSetResult:
-    """Return the cell for a search that only observes traffic, with the number of requests that reached its proxies."""
+    """Return a cell with the number of requests that reached its proxies, for a search that injects no faults."""
     if cell.state is not FaultSetState.OPEN:
         return cell
     proxies = [space.proxy_by_fault[fault] for fault in cell.faults if fault not in space.global_faults]
@@ -236,12 +245,12 @@ def find_load_amplifications(space: SearchSpace, endpoints: Sequence[EndpointSta
 
     By Little's law, the number of concurrent requests grows in proportion to their duration.
     """
-    weighted = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
-    total_normal_ms = sum(weight * baseline.median_ms for baseline, weight in weighted)
+    weighted_baselines = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
+    total_normal_ms = sum(weight * baseline.median_ms for baseline, weight in weighted_baselines)
     for fault, proxy in enumerate(space.proxy_by_fault):
         calls_without = calls_with = 1.0  # These are taken from the endpoint with the highest ratio.
         total_extra_ms = wait_ms = 0.0
-        for baseline, weight in weighted:
+        for baseline, weight in weighted_baselines:
             samples = baseline.solo_samples.get(fault, ())
             controls_reaching = baseline.controls_reaching.get(proxy, 0)
             if len(samples) < _MIN_STRAIN_SAMPLES:
@@ -259,12 +268,12 @@ def find_load_amplifications(space: SearchSpace, endpoints: Sequence[EndpointSta
                 if 2 * share * delay_ms >= baseline.median_ms:
                     wait_ms = max(wait_ms, share * delay_ms)
         concurrency_factor = 1 + total_extra_ms / total_normal_ms if total_normal_ms else 1.0
-        strain = LoadAmplification(
+        amplification = LoadAmplification(
             fault, round(calls_without, 1), round(float(calls_with), 1), round(concurrency_factor, 1), round(wait_ms, 1)
         )
         causes_retries = calls_with >= _MIN_RETRY_FACTOR * calls_without
-        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or strain.may_exhaust_pools:
-            yield strain
+        if causes_retries or concurrency_factor >= _MIN_CONCURRENCY_FACTOR or amplification.may_exhaust_pools:
+            yield amplification
 
 
 def _request_count(endpoint: EndpointState) -> int:
@@ -274,21 +283,21 @@ def _request_count(endpoint: EndpointState) -> int:
 
 def unsearched_endpoints(endpoints: Sequence[EndpointState]) -> tuple[str, ...]:
     """Return the names of the busiest endpoints that get no faults, ignoring those with only stray requests."""
-    skipped = [
+    skipped_endpoints = [
         endpoint
         for endpoint in endpoints
         if not endpoint.accepts_faults and _request_count(endpoint) >= _MIN_REQUESTS_TO_LIST
     ]
-    skipped.sort(key=_request_count, reverse=True)
-    return tuple(endpoint.name for endpoint in skipped[:_MAX_LISTED_ENDPOINTS])
+    skipped_endpoints.sort(key=_request_count, reverse=True)
+    return tuple(endpoint.name for endpoint in skipped_endpoints[:_MAX_LISTED_ENDPOINTS])
 
 
 def unsearched_share(endpoints: Sequence[EndpointState], requests: int, participants: int) -> float:
     """Return the share of all requests that went to endpoints without a baseline, including unknown endpoints."""
-    covered = sum(
+    covered_requests = sum(
         endpoint.baseline.non_participants for endpoint in endpoints if endpoint.baseline.controls >= INITIAL_CONTROLS
     )
-    return round(max(0, requests - participants - covered) / max(1, requests), 2)
+    return round(max(0, requests - participants - covered_requests) / max(1, requests), 2)
 
 
 def estimate_remaining_seconds(space: SearchSpace, endpoints: Sequence[EndpointState]) -> float | None:

@@ -1,9 +1,9 @@
 """Narrows failed trials down to the sets of faults that deserve a statistical test (a *paired test*).
 
-A *trial* is one request with a chosen set of faults, and `touched` holds the faults whose proxies the request reached.
-A failed trial usually had several faults. Triage ranks their subsets by posterior odds, and gives the likeliest cause a
-*diagnostic trial*, in which that subset is tried alone. A set that fails alone and has high odds is nominated for a
-paired test. Triage proves nothing by itself.
+A *trial* is one request with a chosen set of faults, and its `reached_faults` are the faults whose proxies the request
+reached. A failed trial usually had several faults. Triage ranks their subsets by posterior odds, and gives the
+likeliest cause a *diagnostic trial*, in which that subset is tried alone. A set that fails alone and has high odds is
+nominated for a paired test. Triage proves nothing by itself.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ _MAX_ABANDONED_TESTS_PER_SET: Final = 3
 _BACKGROUND_RATE_MARGIN: Final = 0.05
 _MAX_BACKGROUND_RATE: Final = 0.6
 
-# Trials grow slowly with each success, and shrink with each failure that no small set explains.
+# The number of faults per trial grows slowly with each success, and shrinks with each failure that no small set
+# explains.
 _INITIAL_TRIAL_SIZE: Final = 6.0
 _TRIAL_SIZE_INCREASE: Final = 0.01
 _TRIAL_SIZE_DECREASE: Final = 0.5
@@ -53,7 +54,7 @@ class _PendingFailure:
 
 
 class FailureTriage:
-    """The unexplained failures of one endpoint, keyed by the faults that touched the request."""
+    """The unexplained failures of one endpoint, keyed by the faults that the failed request reached."""
 
     def __init__(self, space: SearchSpace, history: OutcomeHistory, call_graph: CallGraph) -> None:
         self._space = space
@@ -72,24 +73,27 @@ class FailureTriage:
     @property
     def suspects(self) -> set[FaultSet]:
         """The likeliest cause of each unexplained failure."""
-        return {failure.likeliest_cause or touched for touched, failure in self._failures.items()}
+        return {failure.likeliest_cause or reached_faults for reached_faults, failure in self._failures.items()}
 
-    def record(self, touched: FaultSet, failed: bool, suspicious: bool, background_rate: float) -> None:
+    def record(self, reached_faults: FaultSet, failed: bool, is_suspicious: bool, background_rate: float) -> None:
         """Record a trial's outcome. `background_rate` is the share of requests that fail without faults."""
-        if not failed and not suspicious:
+        if not failed and not is_suspicious:
             self.max_trial_size = min(
                 limits.MAX_TRIAL_FAULTS, self.max_trial_size + _TRIAL_SIZE_INCREASE + background_rate
             )
-        elif touched in self._failures:
-            self._failures[touched].passed.pop(touched, None)
-            self._failures[touched].suspicious = suspicious
+        elif reached_faults in self._failures:
+            self._failures[reached_faults].passed.pop(reached_faults, None)
+            self._failures[reached_faults].suspicious = is_suspicious
         else:
-            self._failures[touched] = _PendingFailure(suspicious)
+            self._failures[reached_faults] = _PendingFailure(is_suspicious)
             if len(self._failures) > _MAX_PENDING_FAILURES:
                 del self._failures[max(self._failures, key=len)]
 
     def nominate(self, under_test: FaultSetIndex, background_rate: float) -> list[tuple[FaultSet, bool]]:
-        """Reassess all failures, and return the sets to test, each with whether its responses were only suspicious."""
+        """Reassess all failures, and return the sets that deserve a paired test.
+
+        Each set is returned with a flag that is True if its responses only resembled errors.
+        """
         self._unevaluated.clear()
         if not self._failures:
             return []
@@ -98,33 +102,37 @@ class FailureTriage:
         assumed_rate = min(_MAX_BACKGROUND_RATE, _BACKGROUND_RATE_MARGIN + background_rate)
         unexplained_trials = self._history.untouched_by([*space.weak_spots.sets, *under_test.sets])
         nominations = []
-        for touched, failure in list(self._failures.items()):
-            if under_test.matches(touched):
-                failure.likeliest_cause = next(faults for faults in under_test.sets if is_subset(faults, touched))
-            elif space.weak_spots.matches(touched) or (failure.suspicious and space.suspicious_sets.matches(touched)):
-                del self._failures[touched]
+        for reached_faults, failure in list(self._failures.items()):
+            if under_test.matches(reached_faults):
+                failure.likeliest_cause = next(
+                    faults for faults in under_test.sets if is_subset(faults, reached_faults)
+                )
+            elif space.weak_spots.matches(reached_faults) or (
+                failure.suspicious and space.suspicious_sets.matches(reached_faults)
+            ):
+                del self._failures[reached_faults]
             elif failure.likeliest_cause not in self._in_flight:
                 odds, failure.likeliest_cause = self._likeliest_cause(
-                    touched, failure, unexplained_trials, assumed_rate
+                    reached_faults, failure, unexplained_trials, assumed_rate
                 )
                 if (
                     odds >= _MIN_ODDS_TO_TEST
-                    and failure.likeliest_cause == touched
-                    and not self._is_purely_global(touched)
+                    and failure.likeliest_cause == reached_faults
+                    and not self._is_purely_global(reached_faults)
                 ):
-                    nominations.append((touched, failure.suspicious))
-                elif odds < _MIN_ODDS_TO_DIAGNOSE or self._is_exhausted(touched, failure):
-                    del self._failures[touched]
-                    if odds < _MIN_ODDS_TO_DIAGNOSE and len(touched) > max_set_size:
+                    nominations.append((reached_faults, failure.suspicious))
+                elif odds < _MIN_ODDS_TO_DIAGNOSE or self._is_exhausted(reached_faults, failure):
+                    del self._failures[reached_faults]
+                    if odds < _MIN_ODDS_TO_DIAGNOSE and len(reached_faults) > max_set_size:
                         self.max_trial_size = max(
-                            max_set_size, min(self.max_trial_size, len(touched) + 1) - _TRIAL_SIZE_DECREASE
+                            max_set_size, min(self.max_trial_size, len(reached_faults) + 1) - _TRIAL_SIZE_DECREASE
                         )
         self._nominated = {faults for faults, _ in nominations}
         return nominations
 
-    def _is_exhausted(self, touched: FaultSet, failure: _PendingFailure) -> bool:
+    def _is_exhausted(self, reached_faults: FaultSet, failure: _PendingFailure) -> bool:
         """Return whether further diagnostic trials would reveal nothing about a failure."""
-        cause = failure.likeliest_cause or touched
+        cause = failure.likeliest_cause or reached_faults
         return failure.diagnostic_count >= _MAX_DIAGNOSTICS_PER_FAILURE or self._is_purely_global(cause)
 
     def _is_purely_global(self, faults: FaultSet) -> bool:
@@ -132,19 +140,21 @@ class FailureTriage:
         return self._space.global_faults.issuperset(faults)
 
     def _likeliest_cause(
-        self, touched: FaultSet, failure: _PendingFailure, mask: int, background_rate: float
+        self, reached_faults: FaultSet, failure: _PendingFailure, mask: int, background_rate: float
     ) -> tuple[float, FaultSet]:
-        """Return the highest odds among the subsets of `touched`, and the subset that has them."""
+        """Return the highest odds among the subsets of `reached_faults`, and the subset that has them."""
         best_odds = 0.0
-        best_subset = touched
-        for subset in subsets(touched, 1 if self._space.exploration.at_once == 1 else limits.MAX_WEAK_SPOT_FAULTS):
+        best_subset = reached_faults
+        for subset in subsets(
+            reached_faults, 1 if self._space.exploration.at_once == 1 else limits.MAX_WEAK_SPOT_FAULTS
+        ):
             abandoned_tests = self.abandoned_tests.get(subset, 0)
             if abandoned_tests >= _MAX_ABANDONED_TESTS_PER_SET:
                 continue
             odds = min(_MAX_ODDS, self._history.posterior_odds(subset, mask, background_rate))
             odds *= _ABANDONED_TEST_DISCOUNT**abandoned_tests
             odds *= _PASSED_DIAGNOSTIC_DISCOUNT ** failure.passed[subset]
-            if odds > best_odds and (subset == touched or self._call_graph.is_feasible(subset)):
+            if odds > best_odds and (subset == reached_faults or self._call_graph.is_feasible(subset)):
                 best_odds = odds
                 best_subset = subset
         return best_odds, best_subset
@@ -178,4 +188,6 @@ class FailureTriage:
 
     def drop_failures_with(self, fault: int) -> None:
         """Drop all failures that involve this fault."""
-        self._failures = {touched: failure for touched, failure in self._failures.items() if fault not in touched}
+        self._failures = {
+            reached_faults: failure for reached_faults, failure in self._failures.items() if fault not in reached_faults
+        }

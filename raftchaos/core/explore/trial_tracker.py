@@ -1,8 +1,9 @@
 """Tracks the trials in flight, and joins what the entry and the other proxies report about each.
 
-A *trial* is one request with a chosen set of faults. The *entry*, the proxy in front of the service, reports how that
-request ended, and the other proxies report that it reached them. These reports may come from different nodes, in any
-order, or not at all. A trial is *closed* when nothing more can be learned about it.
+A *trial* is one request with a chosen set of faults. The request carries a *token* that identifies the trial. The
+*entry*, the proxy in front of the service, reports how that request ended, and the other proxies report that it reached
+them. These reports may come from different nodes, in any order, or not at all. A trial is *closed* when nothing more
+can be learned about it.
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ _NODE_SILENCE_TIMEOUT_MS: Final = 5_000
 _TOKEN_EXPIRY_MS: Final = 1000 * limits.TRIAL_LIFETIME + 1_500
 """The lifetime of a trial token, plus the transit times of the assignment and the report."""
 _REORDER_MARGIN_MS: Final = 50
-"""A report that arrives within this time after another one may have been written before it."""
+"""Two reports that arrive within this time of each other may have been written in the opposite order."""
 _CAUTIOUS_REORDER_MARGIN_MS: Final = 500
 """The reorder margin for a trial that failed, or that no proxy has reported yet.
 
-It allows for a busy machine, so that a failure is not blamed on only the faults reported so far.
+On a busy machine, reports may be late. With a short margin, a failure could be blamed on only the faults reported so
+far.
 """
 
 
@@ -36,6 +38,7 @@ class TrialPurpose(Enum):
     DIAGNOSTIC = auto()
     """The trial isolates one set of faults to observe its effect."""
     PAIRED_TEST = auto()
+    """The trial belongs to the statistical test that confirms a suspected set of faults."""
     MONITORING = auto()
     """The trial has no faults of its own, and shows the effect of a *global fault*, which affects all requests."""
 
@@ -55,6 +58,7 @@ class Trial:
     outcome: TrialOutcome | None = None
     ended_ms: float = 0.0
     unused: bool = False
+    """Whether the trial's token expired or was replaced before any request got it."""
     closed: bool = False
     """Whether the trial is final. A closed trial that has no outcome and is not `unused` was lost."""
     discarded: bool = False
@@ -106,35 +110,37 @@ class TrialTracker:
                 trial.outcome = outcome
                 trial.ended_ms = now_ms
                 self._awaiting_join.append(outcome.trial_number)
-        closed = []
+        unused_trials = []
         for number in report.unused_trial_numbers:
             if (trial := self.in_flight.get(number)) is not None and trial.outcome is None:
                 trial.unused = True
-                closed.append(self._close(number))
-        joined = self._take_joined()
-        lost = self._find_lost(now_ms, node, report.oldest_open_trial or 0)
-        return [*closed, *map(self._close, joined + lost)]
+                unused_trials.append(self._close(number))
+        joined_numbers = self._take_joined()
+        lost_numbers = self._find_lost(now_ms, node, report.oldest_open_trial or 0)
+        return [*unused_trials, *map(self._close, joined_numbers + lost_numbers)]
 
     def _take_joined(self) -> list[int]:
         """Remove and return the finished trials about which every other node has had time to report."""
-        # Two nodes suffice, because at most one of them is the trial's own.
+        # Only the two nodes that reported least recently need checking, because at most one is the trial's own node.
         slowest_nodes = sorted(self._last_report_ms.items(), key=lambda item: item[1])[:2]
-        joined: list[int] = []
-        waiting: list[int] = []
+        joined_numbers: list[int] = []
+        waiting_numbers: list[int] = []
         for number in self._awaiting_join:
             trial = self.in_flight[number]
-            served = trial.outcome is not None and trial.outcome.result is ResponseClass.SERVED
-            until_ms = trial.ended_ms + (_REORDER_MARGIN_MS if served and trial.calls else _CAUTIOUS_REORDER_MARGIN_MS)
+            was_served = trial.outcome is not None and trial.outcome.result is ResponseClass.SERVED
+            until_ms = trial.ended_ms + (
+                _REORDER_MARGIN_MS if was_served and trial.calls else _CAUTIOUS_REORDER_MARGIN_MS
+            )
             if all(node == trial.node or report_ms >= until_ms for node, report_ms in slowest_nodes):
-                joined.append(number)
+                joined_numbers.append(number)
             else:
-                waiting.append(number)
-        self._awaiting_join = waiting
-        return joined
+                waiting_numbers.append(number)
+        self._awaiting_join = waiting_numbers
+        return joined_numbers
 
     def _find_lost(self, now_ms: float, node: str, oldest_open_trial: int) -> list[int]:
         """Return the expired trials that `node` no longer has in flight, and all trials whose outcome is overdue."""
-        lost = []
+        lost_numbers = []
         for number, trial in self.in_flight.items():
             age_ms = now_ms - trial.issued_ms
             if age_ms <= _TOKEN_EXPIRY_MS:
@@ -142,8 +148,8 @@ class TrialTracker:
             if trial.outcome is None and (
                 age_ms > self._loss_timeout_ms or (trial.node == node and number < oldest_open_trial)
             ):
-                lost.append(number)
-        return lost
+                lost_numbers.append(number)
+        return lost_numbers
 
     def _close(self, number: int) -> Trial:
         trial = self.in_flight.pop(number)

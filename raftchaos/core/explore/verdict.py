@@ -6,7 +6,8 @@ is *inconclusive*, and the explanation lists the *gaps*: what the search did not
 
 The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults. A *cell*
 is the result for one fault or pair, and a set *held* if it proved harmless. A *global fault* affects all requests;
-`last_global_fault` is the most recent one.
+`last_global_fault` is the most recent one. A *run* is one step of the task on one node. A *sequential* search uses no
+header, and runs each set of faults as a step that affects all requests.
 """
 
 from __future__ import annotations
@@ -110,11 +111,11 @@ def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
         return ordinary_conclusion
     status = task.final_status or TaskStatus.COMPLETED
     weak_spots = _new_weak_spots(exploration, task.exploration_progress.findings)
-    aborted = aborted_for_steady_state(task)
-    if aborted or evaluation.recovery_failure:
+    was_aborted = aborted_for_steady_state(task)
+    if was_aborted or evaluation.recovery_failure:
         breach = (
             ordinary_conclusion.explanation
-            if aborted
+            if was_aborted
             else Explanation.of(ReasonCategory.STEADY_STATE, evaluation.recovery_failure)
         )
         return Conclusion(status, Verdict.FAILED, _explain_breach(progress, exploration, breach).extended(weak_spots))
@@ -137,10 +138,10 @@ def _explain_breach(progress: Progress, exploration: Exploration, breach: Explan
         return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nestable_reasons(breach)))
     search_state = progress.task.exploration_progress
     global_fault = ""
-    if (
-        search_state.last_global_fault is not None
-        and not 0 < search_state.global_fault_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
-    ):
+    global_fault_is_long_past = (
+        0 < search_state.global_fault_ended_ms < progress.last_ended_ms - _GLOBAL_FAULT_AFTEREFFECT_MS
+    )
+    if search_state.last_global_fault is not None and not global_fault_is_long_past:
         global_fault = str(exploration.candidates[search_state.last_global_fault])
     reason = BystandersSuffered(
         inner_category, _nestable_reasons(breach), global_fault, bool(search_state.global_fault_ended_ms)
@@ -152,12 +153,10 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
     """Return why a search that found weak spots may have missed others."""
     task = progress.task
     if task.final_status is not None:
-        status_says_all = task.explanation.reasons in ((), (CancelRequested(),))
-        return (
-            None
-            if status_says_all
-            else SearchEndedEarly(task.explanation.category, _nestable_reasons(task.explanation))
-        )
+        if task.explanation.reasons in ((), (CancelRequested(),)):
+            # The task's status already explains the early end.
+            return None
+        return SearchEndedEarly(task.explanation.category, _nestable_reasons(task.explanation))
     if exploration.is_sequential:
         return None
     gaps = tuple(
@@ -178,8 +177,8 @@ def _verdict_without_weak_spots(
 ) -> tuple[Verdict, Explanation]:
     search_state = progress.task.exploration_progress
     findings = search_state.findings
-    if violated := first_assertion(evaluation, held=False):
-        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violated)
+    if violation_reason := first_assertion(evaluation, held=False):
+        return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason)
     if search_state.end_reason == run_reasons.INTERNAL_ERROR:
         return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
     if exploration.is_sequential:
@@ -188,18 +187,19 @@ def _verdict_without_weak_spots(
         return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
         return Verdict.INCONCLUSIVE, Explanation.of(None, EntryIdle(exploration.entry))
+    # With `look_only`, the search only observes traffic and injects no faults.
     if exploration.look_only:
         survey = TrafficSurveyed(findings.requests, findings.seconds)
         return Verdict.OBSERVED, Explanation.of(None, survey, *_unreached_proxy_gaps(exploration, search_state))
 
     cells = fault_sets_to_settle(exploration, findings)
     gaps = (*_unreached_proxy_gaps(exploration, search_state), *_undecided_set_gaps(progress, exploration, cells))
-    unsearched = tuple(findings.unsearched[:_MAX_NAMES])
+    unsearched_endpoints = tuple(findings.unsearched[:_MAX_NAMES])
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
     if gaps:
         return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
     if findings.unsearched_share >= _MAX_UNSEARCHED_SHARE:
-        rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched)
+        rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched_endpoints)
         return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
     # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
     if evaluation.inconclusive_reason and any(
@@ -208,15 +208,15 @@ def _verdict_without_weak_spots(
         return Verdict.INCONCLUSIVE, Explanation.of(
             ReasonCategory.UNKNOWN, evaluation.inconclusive_reason, no_weak_spot
         )
-    if undecided := first_assertion(evaluation, held=None):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+    if undecided_reason := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason, no_weak_spot)
 
     unreached_sets = [cell.faults for cell in cells if cell.state is not FaultSetState.HELD]
     return Verdict.PASSED, Explanation.of(
         None,
         _summarize_held_sets(no_weak_spot, len(cells), _set_unit(exploration, cells), unreached_sets),
         _cost(findings),
-        EndpointsLeftOut(unsearched) if unsearched else None,
+        EndpointsLeftOut(unsearched_endpoints) if unsearched_endpoints else None,
         NotTriedTogether(NameSample.from_names(exploration.mutually_exclusive_proxies, _MAX_NAMES))
         if exploration.mutually_exclusive_proxies
         else None,
@@ -237,8 +237,8 @@ def _verdict_of_sequential_search(
         return Verdict.INCONCLUSIVE, Explanation.of(
             ReasonCategory.UNKNOWN, evaluation.inconclusive_reason, no_weak_spot
         )
-    if undecided := first_assertion(evaluation, held=None):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided, no_weak_spot)
+    if undecided_reason := first_assertion(evaluation, held=None):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason, no_weak_spot)
     unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
     return Verdict.PASSED, Explanation.of(
         None, _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
@@ -252,15 +252,15 @@ def _gap_in_sets(
     sets: list[tuple[int, FaultSet, FaultSetState]],
 ) -> SearchGap | None:
     """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
-    undecided = [
+    undecided_sets = [
         (step, faults) for step, faults, state in sets if state in (FaultSetState.OPEN, FaultSetState.UNDECIDED)
     ]
-    if undecided:
-        step, faults = undecided[0]
+    if undecided_sets:
+        step, faults = undecided_sets[0]
         obstacle = _obstacle_of_step(progress, step, evaluation)
-        return SetsUndecided(len(undecided), len(sets), "sets", _fault_names(exploration, faults), obstacle)
-    exercised = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
-    idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in exercised]
+        return SetsUndecided(len(undecided_sets), len(sets), "sets", _fault_names(exploration, faults), obstacle)
+    tested_faults = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
+    idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in tested_faults]
     if idle_faults:
         return CandidatesTouchedNothing(
             NameSample.from_names(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES)
@@ -335,11 +335,11 @@ def _header_problems(exploration: Exploration, search_state: ExplorationRecord) 
     for index, candidate in enumerate(exploration.candidates):
         propagation = propagation_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
         # A global fault needs only traffic, not the header.
-        is_reachable = (
-            propagation is not HeaderPropagation.UNUSED
-            if candidate.everybody
-            else propagation is HeaderPropagation.ARRIVES
-        )
+        is_global_fault = candidate.everybody
+        if is_global_fault:
+            is_reachable = propagation is not HeaderPropagation.UNUSED
+        else:
+            is_reachable = propagation is HeaderPropagation.ARRIVES
         is_unobserved = propagation is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent_proxies
         if not (is_reachable or is_unobserved or (index,) in exploration.known):
             problems[candidate.proxy] = propagation
@@ -352,40 +352,42 @@ def _undecided_set_gaps(
     """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
     search_state = progress.task.exploration_progress
     findings = search_state.findings
-    unreached = _header_problems(exploration, search_state)
+    unreached_proxies = _header_problems(exploration, search_state)
 
     def is_undecided(cell: FaultSetResult) -> bool:
         proxies = _proxies_of(exploration, cell.faults)
-        if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached):
+        if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached_proxies):
             return False
         # If a proxy was absent from the search, the result "never used together" proves nothing.
         return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent_proxies)
 
-    undecided = [cell for cell in cells if is_undecided(cell)]
-    if undecided:
-        example_cell, obstacle = _main_obstacle(progress, exploration, undecided)
+    undecided_cells = [cell for cell in cells if is_undecided(cell)]
+    if undecided_cells:
+        example_cell, obstacle = _main_obstacle(progress, exploration, undecided_cells)
         example = _fault_names(exploration, example_cell.faults)
-        yield SetsUndecided(len(undecided), len(cells), _set_unit(exploration, cells), example, obstacle)
+        yield SetsUndecided(len(undecided_cells), len(cells), _set_unit(exploration, cells), example, obstacle)
     elif findings.ending in _PREMATURE_ENDINGS and (findings.ending or exploration.at_once > 2):
         yield SearchUnfinished(_lost_entry(progress) or _exhausted_limit(findings))
-    elif not unreached and cells and all(cell.state is FaultSetState.NEVER_TOGETHER for cell in cells):
+    elif not unreached_proxies and cells and all(cell.state is FaultSetState.NEVER_TOGETHER for cell in cells):
         yield NoFaultReachedRequests()
 
 
 def _main_obstacle(
-    progress: Progress, exploration: Exploration, undecided: list[FaultSetResult]
+    progress: Progress, exploration: Exploration, undecided_cells: list[FaultSetResult]
 ) -> tuple[FaultSetResult, SearchObstacle]:
     """Return the obstacle that the user should address first, with one of the undecided sets as an example."""
     search_state = progress.task.exploration_progress
     if entry_lost := _lost_entry(progress):
-        return undecided[0], entry_lost
-    for cell in undecided:
+        return undecided_cells[0], entry_lost
+    for cell in undecided_cells:
         if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent_proxies}):
             return cell, ProxyLeftSearch(absent_proxies[0])
+    # A cell's `doubt` is the reason why its set is undecided.
     cause = next(
-        (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided)), UndecidedReason.RARE
+        (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided_cells)),
+        UndecidedReason.RARE,
     )
-    example = next((cell for cell in undecided if cell.doubt is cause), undecided[0])
+    example = next((cell for cell in undecided_cells if cell.doubt is cause), undecided_cells[0])
     ended_prematurely = (
         cause in (UndecidedReason.RARE, UndecidedReason.FAILS_SOMETIMES)
         and search_state.findings.ending in _PREMATURE_ENDINGS
@@ -419,8 +421,8 @@ def _lost_entry(progress: Progress) -> EntryLost | None:
     return EntryLost(last_run.node, last_run.reason or str(last_run.status))
 
 
-def _contains_known_set(faults: FaultSet, known: set[FaultSet]) -> bool:
-    return any(subset in known for size in range(1, len(faults) + 1) for subset in combinations(faults, size))
+def _contains_known_set(faults: FaultSet, known_sets: set[FaultSet]) -> bool:
+    return any(subset in known_sets for size in range(1, len(faults) + 1) for subset in combinations(faults, size))
 
 
 def _fault_names(exploration: Exploration, faults: FaultSet) -> tuple[str, ...]:
