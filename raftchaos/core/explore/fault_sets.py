@@ -2,7 +2,7 @@
 
 A *weak spot* is a minimal set of faults that breaks a service. `Exploration` holds the settings of that search. A fault
 is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes. A *global fault*
-(`everybody` in a candidate) cannot be limited to single requests.
+cannot be limited to single requests.
 """
 
 from __future__ import annotations
@@ -70,7 +70,9 @@ class SearchSpace:
         for fault, proxy in enumerate(self.proxy_by_fault):
             self.faults_by_proxy.setdefault(proxy, []).append(fault)
         self.global_faults = frozenset(
-            fault for fault, candidate in enumerate(exploration.candidates) if candidate.everybody
+            fault
+            for fault, candidate in enumerate(exploration.candidates)
+            if candidate.everybody  # This flag marks a global fault.
         )
         """The faults that cannot be limited to single requests."""
         self.weak_spots = FaultSetIndex(exploration.known)

@@ -382,7 +382,7 @@ def _main_obstacle(
     for cell in undecided_cells:
         if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent_proxies}):
             return cell, ProxyLeftSearch(absent_proxies[0])
-    # A cell's `doubt` is the reason why its set is undecided.
+    # Each undecided cell records why it is undecided. Choose the cause that the user should address first.
     cause = next(
         (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided_cells)),
         UndecidedReason.RARE,

@@ -1,8 +1,8 @@
 """Counters, histograms and scores with which a peer measures traffic and health.
 
-The data plane and the main process both use these modules, so none of them needs numpy or performs I/O. The central
-data structure is the *traffic bucket*: the requests of one interval, usually a second, as counts and latency histograms
-that can be added up.
+A *peer* is a running raftchaos instance. Its main process and its *data plane* (the process that runs the proxies) both
+use these modules, so none of them needs numpy or performs I/O. The central data structure is the *traffic bucket*: the
+requests of one interval, usually a second, as counts and latency histograms that can be added up.
 
 - `traffic_bucket` defines the bucket and its encoding, and `traffic_totals` the cumulative counters for metrics.
 - `histogram` has the latency histograms, and `operations` the statistics of database and broker commands.

@@ -18,32 +18,34 @@ def merge_intervals(intervals: Iterable[Interval]) -> tuple[Interval, ...]:
     """Merge intervals that overlap or touch, and return them in ascending order."""
     merged: list[Interval] = []
     for active_from_ms, active_until_ms in sorted(intervals):
-        if merged and active_from_ms <= merged[-1][1]:
-            merged[-1] = merged[-1][0], max(active_until_ms, merged[-1][1])
-        else:
-            merged.append((active_from_ms, active_until_ms))
+        if merged:
+            last_from_ms, last_until_ms = merged[-1]
+            if active_from_ms <= last_until_ms:
+                merged[-1] = last_from_ms, max(active_until_ms, last_until_ms)
+                continue
+        merged.append((active_from_ms, active_until_ms))
     return tuple(merged)
 
 
 def active_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
-    """Return how long a fault with this pulse was active within the first `elapsed_ms` of its run."""
+    """Return how long a fault with this pulse was active in the first `elapsed_ms` after its start."""
     if pulse is None:
         return elapsed_ms
-    delay, active, dormant = pulse_timing_ms(pulse)
-    cycles, remainder = divmod(max(0, elapsed_ms - delay), active + dormant)
-    return cycles * active + min(remainder, active)
+    delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse)
+    cycles, remainder_ms = divmod(max(0, elapsed_ms - delay_ms), pulse_ms + gap_ms)
+    return cycles * pulse_ms + min(remainder_ms, pulse_ms)
 
 
 def dormant_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
     """Return how long a pulsed fault has been dormant after `elapsed_ms`, or 0 if it was never active."""
     if pulse is None:
         return 0
-    delay, active, dormant = pulse_timing_ms(pulse)
-    if elapsed_ms <= delay:
+    delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse)
+    if elapsed_ms <= delay_ms:
         return 0
     # The position runs from 1 to the cycle's length, so that the end of a cycle still belongs to that cycle.
-    position_in_cycle = (elapsed_ms - delay - 1) % (active + dormant) + 1
-    return max(0, position_in_cycle - active)
+    position_in_cycle = (elapsed_ms - delay_ms - 1) % (pulse_ms + gap_ms) + 1
+    return max(0, position_in_cycle - pulse_ms)
 
 
 def common_pulse(step: ResolvedStep) -> Pulse | None:

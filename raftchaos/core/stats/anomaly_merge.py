@@ -1,4 +1,4 @@
-"""Merges the anomalies that several peers detected, so that the engineer on call sees each problem once."""
+"""Merges the anomalies that several nodes detected, so that the engineer on call sees each problem once."""
 
 from __future__ import annotations
 
@@ -14,26 +14,28 @@ MAX_GAP_SECONDS: Final = 120.0
 
 
 def merge_anomalies(anomalies_by_node: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
-    """Merge the anomalies of all nodes. The result lists unexpected ones first, then the most severe.
+    """Merge the anomalies of all nodes, and return them with unexplained ones first, then by falling severity.
 
     Anomalies with the same type, metric and service are merged if they overlap in time or are at most two minutes
     apart. In a merged anomaly, `nodes` lists the affected nodes by start time, and `node` is the one with the highest
     severity. The evidence and the recommended actions come from that node.
 
-    An anomaly that a fault explains is never merged with one that no fault explains, because a fault that reaches
-    further than intended is exactly what users are looking for. Cascading failures are merged only if their paths are
-    equal. Resource exhaustion is never merged across nodes.
+    An anomaly that an injected fault explains is never merged with an unexplained one. The unexplained anomaly may show
+    that the fault reached further than intended, which users need to see. Cascading failures are merged only if they
+    followed the same path (`affected`). Resource exhaustion is never merged across nodes.
     """
-    clusters_by_key: dict[tuple[object, ...], list[list[Anomaly]]] = {}
-    located = [replace(anomaly, node=node) for node, anomalies in anomalies_by_node.items() for anomaly in anomalies]
-    for anomaly in sorted(located, key=lambda anomaly: (anomaly.opened_at, anomaly.node)):
-        clusters = clusters_by_key.setdefault(_merge_key(anomaly), [])
-        # The anomalies are sorted by start time, so only the latest cluster can reach this one.
-        if clusters and max(map(_end_time, clusters[-1])) + MAX_GAP_SECONDS >= anomaly.opened_at:
-            clusters[-1].append(anomaly)
+    groups_by_key: dict[tuple[object, ...], list[list[Anomaly]]] = {}
+    anomalies_with_nodes = [
+        replace(anomaly, node=node) for node, anomalies in anomalies_by_node.items() for anomaly in anomalies
+    ]
+    for anomaly in sorted(anomalies_with_nodes, key=lambda anomaly: (anomaly.opened_at, anomaly.node)):
+        groups = groups_by_key.setdefault(_merge_key(anomaly), [])
+        # The anomalies are sorted by start time, so this one can only belong to the latest group.
+        if groups and max(map(_end_time, groups[-1])) + MAX_GAP_SECONDS >= anomaly.opened_at:
+            groups[-1].append(anomaly)
         else:
-            clusters.append([anomaly])
-    merged = [_merge_group(cluster) for clusters in clusters_by_key.values() for cluster in clusters]
+            groups.append([anomaly])
+    merged = [_merge_group(group) for groups in groups_by_key.values() for group in groups]
     return sorted(merged, key=lambda anomaly: (anomaly.expected, -anomaly.severity, anomaly.opened_at, anomaly.id))
 
 
@@ -49,9 +51,9 @@ def _end_time(anomaly: Anomaly) -> float:
 
 def _merge_group(group: list[Anomaly]) -> Anomaly:
     """Merge anomalies that are sorted by start time into one."""
-    worst = max(group, key=lambda anomaly: anomaly.severity)
+    most_severe = max(group, key=lambda anomaly: anomaly.severity)
     return replace(
-        worst,
+        most_severe,
         id=group[0].id,
         nodes=tuple(dict.fromkeys(anomaly.node for anomaly in group)),
         opened_at=group[0].opened_at,

@@ -1,4 +1,8 @@
-"""The interface through which the components of a peer report counts and durations."""
+"""The interface through which the components of a peer report counts and durations.
+
+A *peer* is a running raftchaos instance, and a *node* of the cluster. A *task* is an accepted experiment, and a *run*
+is one of its steps on one node. A peer *applies* a command when it executes that entry of the Raft log.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +25,9 @@ class Meter:
         """Record the first injection of a run's fault on this node. `fault` is the fault's type."""
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Record in `touched` how many requests, connections, packets or processes an ended fault affected on this
-        node.
+        """Record the effect of a fault that has ended on this node.
+
+        `touched` is the number of requests, connections, packets or processes that the fault affected.
         """
 
     def revert_failed(self, fault: str) -> None:

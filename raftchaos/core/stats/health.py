@@ -5,15 +5,15 @@ The score is a weighted sum of *components* such as availability and latency (se
     score = 100 − Σ loss,   loss of a component = weight · (100 − points) / Σ weights of the known components
 
 Unknown components are omitted and the other weights are rescaled, so missing data neither raises nor lowers the score.
-A component's points fall linearly from 100 at its `good` value to 0 at its `bad` value, like error budgets and
-saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6). A service that does not answer, or answers
-only with errors, must score 0 however good the other components are. Beyond `bad`, a component with a `fatal` value
-therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point, so that the
-reported factors add up exactly.
+A component's points fall linearly from 100 at its `good` value to 0 at its `bad` value. These limits follow the idea of
+error budgets and saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6). A service that does not
+answer, or answers only with errors, must score 0 however good the other components are. Beyond `bad`, a component with
+a `fatal` value therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point,
+so that the reported factors add up exactly.
 
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
 `limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the leader, which may abort
-experiments because of it. Users and metrics see the score of all retained spans, which cover one minute.
+experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
 """
 
 from __future__ import annotations
@@ -122,11 +122,11 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
         )
         for name in values
     ]
+    has_service_component = any(name in values for name in SERVICE_COMPONENTS)
+    score = (MAX_SCORE_HUNDREDTHS - sum(losses.values())) / 100 if has_service_component else None
     return HealthScore(
         target=target,
-        score=(MAX_SCORE_HUNDREDTHS - sum(losses.values())) / 100
-        if any(name in values for name in SERVICE_COMPONENTS)
-        else None,
+        score=score,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
         unknown=tuple(name for name in COMPONENT_SCALES if name not in values),
     )
@@ -136,7 +136,7 @@ class HealthReading(NamedTuple):
     """A node's report of its health during one span."""
 
     number: Count = 0
-    """The sequence number of the span. It restarts at 1 with the peer, and is 0 until the first span ends."""
+    """The sequence number of the span. It is 0 until the first span ends, and restarts when the process does."""
     score: Annotated[float, Meta(ge=0, le=100)] | None = None
     """The score from 0 to 100, or None if it is unknown how well the node serves requests."""
     explanation: Text = ""
@@ -206,8 +206,8 @@ class HealthTracker:
         If all requests have failed in the last two or more spans that had requests, only those spans count, because
         earlier successes are out of date.
         """
-        failing = self._trailing_spans(lambda span: span.requests == span.errors)
-        spans = failing if sum(span.has_requests for span in failing) > 1 else self._closed
+        failing_spans = self._trailing_spans(lambda span: span.requests == span.errors)
+        spans = failing_spans if sum(span.has_requests for span in failing_spans) > 1 else self._closed
         return compute_health(self._node, {**other_components, **self._service_components(spans, usual_ms)})
 
     def without_faults(self) -> HealthTracker:
@@ -226,7 +226,7 @@ class HealthTracker:
             spans.pop()
         return spans
 
-    def _service_components(self, spans: Iterable[_Span], usual_ms: float) -> dict[str, float]:
+    def _service_components(self, spans: Iterable[_Span], usual_p95_ms: float) -> dict[str, float]:
         """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
 
         The waiting time always comes from the newest spans, whichever `spans` are given.
@@ -234,18 +234,18 @@ class HealthTracker:
         total = _Span()
         for span in spans:
             total.add(span)
-        oldest = self._closed[-1].waiting.oldest_age_seconds if self._closed else 0.0
-        if oldest * 1000 <= _WAITING_LATENCY_FACTOR * usual_ms:
-            oldest = 0.0  # The service is slow, but it still answers.
-        if not total.requests and oldest < limits.LATE_REQUEST_SECONDS:
+        oldest_age_seconds = self._closed[-1].waiting.oldest_age_seconds if self._closed else 0.0
+        if oldest_age_seconds * 1000 <= _WAITING_LATENCY_FACTOR * usual_p95_ms:
+            oldest_age_seconds = 0.0  # The service is slow, but it still answers.
+        if not total.requests and oldest_age_seconds < limits.LATE_REQUEST_SECONDS:
             return dict.fromkeys((*SERVICE_COMPONENTS, "waiting"), math.nan)
         unanswered_seconds = limits.HEALTH_SAMPLE_SECONDS * len(self._trailing_spans(lambda span: not span.answered))
         return {
             # If a request is waiting and none has ended, the service hangs.
             "availability": total.answered / total.requests if total.requests else 0.0,
             "errors": total.errors / total.requests if total.requests else math.nan,
-            "latency": total.latencies.quantile(0.95) / usual_ms if usual_ms > 0 else math.nan,
-            "waiting": max(oldest, unanswered_seconds),
+            "latency": total.latencies.quantile(0.95) / usual_p95_ms if usual_p95_ms > 0 else math.nan,
+            "waiting": max(oldest_age_seconds, unanswered_seconds),
         }
 
 

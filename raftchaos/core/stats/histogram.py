@@ -1,12 +1,12 @@
-"""Latency histograms that need no numpy, for the data plane and the main process.
+"""Latency histograms that need no numpy, for the proxy process and the main process.
 
 `FixedBucketHistogram` has caller-defined upper bounds, like a Prometheus histogram.
 
 `LogHistogram` has logarithmic buckets and a relative error of 1%. The buckets are those of DDSketch (Masson, Rim &
 Lee, "DDSketch: a fast and fully-mergeable quantile sketch with relative error guarantees", VLDB 2019). Bucket b > 0
-holds the values in (m γ^(b-1), m γ^b], with m = 0.001, α = 0.01 and γ = (1 + α) / (1 - α). It reports them as 2 m γ^b /
-(γ + 1), which is off by at most the fraction α. The boundaries are fixed, so adding the counts of two histograms merges
-them exactly. Any unit works; raftchaos uses milliseconds.
+holds the values in (m γ^(b-1), m γ^b], with m = 0.001, α = 0.01 and γ = (1 + α) / (1 - α). These values are reported as
+2 m γ^b / (γ + 1), which is off by at most the fraction α. The boundaries are fixed, so adding the counts of two
+histograms merges them exactly. Any unit works; raftchaos uses milliseconds.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
 from raftchaos.model.api.faults import OperationView
 
 OTHER_OPERATIONS: Final = "other"
-"""The proxy and name under which operations beyond the limit of distinct names are counted."""
+"""The placeholder for both the proxy and the name of operations that exceed the limit on distinct names."""
 
 _Count = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
 _Name = Annotated[str, Meta(max_length=limits.MAX_EVENT_NAME_LENGTH)]
@@ -52,7 +52,8 @@ def merge_operations(*sources: Iterable[Operation]) -> list[Operation]:
     overflow_key = OTHER_OPERATIONS, OTHER_OPERATIONS
     for operation in chain.from_iterable(sources):
         key = operation.proxy, operation.name
-        if key not in sums and len(sums) - (overflow_key in sums) >= limits.MAX_OPERATION_NAMES:
+        distinct_names = len(sums) - 1 if overflow_key in sums else len(sums)
+        if key not in sums and distinct_names >= limits.MAX_OPERATION_NAMES:
             key = overflow_key
         total = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
         total.latencies.merge(operation.latencies)

@@ -24,7 +24,7 @@ def response_times(
 
     Args:
         requests: The start time and the latency of each request, both in milliseconds.
-        runs: The runs that injected the faults.
+        runs: The runs that injected the faults. A *run* is one step of an experiment on one node.
     """
     intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
     latencies_by_phase: tuple[list[int], ...] = [], [], []
@@ -36,19 +36,24 @@ def response_times(
 
 
 def _phase_at(at_ms: int, fault_intervals: Sequence[Interval]) -> int | None:
-    if not fault_intervals or at_ms < fault_intervals[0][0]:
+    if not fault_intervals:
         return _BEFORE
-    if at_ms >= fault_intervals[-1][1]:
+    first_start_ms, _ = fault_intervals[0]
+    _, last_end_ms = fault_intervals[-1]
+    if at_ms < first_start_ms:
+        return _BEFORE
+    if at_ms >= last_end_ms:
         return _AFTER
-    return (
-        _DURING
-        if any(active_from_ms <= at_ms < active_until_ms for active_from_ms, active_until_ms in fault_intervals)
-        else None
-    )
+    if any(active_from_ms <= at_ms < active_until_ms for active_from_ms, active_until_ms in fault_intervals):
+        return _DURING
+    return None
 
 
 def _percentiles(sorted_latencies: Sequence[int]) -> ResponseTimePercentiles | None:
-    """Return the nearest-rank p50, p95 and p99, or None for a probe that takes no time, such as a health probe."""
+    """Return the nearest-rank p50, p95 and p99, or None if there are no latencies above 0.
+
+    Some probes, such as health probes, take no measurable time.
+    """
     if not sorted_latencies or not sorted_latencies[-1]:
         return None
     ranks = (math.ceil(len(sorted_latencies) * percent / 100) for percent in (50, 95, 99))

@@ -2,8 +2,9 @@
 
 An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by *dimension*
 (type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane (the proxy process)
-produces one bucket per second, the main process forwards its bytes unchanged, and the analyst process adds the buckets
-up. Recordings are also exchanged between peers as buckets. A *load* is synthetic traffic that raftchaos sends.
+produces one bucket per second, the main process forwards its bytes unchanged, and the *analyst* (the process that
+records metrics) adds the buckets up. Nodes also exchange recorded traffic in the form of buckets. A *load* is synthetic
+traffic that raftchaos sends.
 
 `BucketClock` converts the timestamps of another process's buckets to the clock of the replicated log.
 """
@@ -40,8 +41,9 @@ ALL_ENDPOINTS: Final = ""
 """The pseudo-endpoint that stands for all endpoints together."""
 REQUEST: Final = "request"
 LOAD: Final = "load"
-"""The event type of a load's requests, as measured by the client. Loads have buckets of their own, in which the
-endpoint is "load <name>".
+"""The event type of a load's requests, as measured by the client.
+
+Loads have buckets of their own, in which the endpoint is "load <name>".
 """
 SAMPLED: Final = "sampled"
 """The group of requests that were selected by a fault that applies to only a sample of the requests."""
@@ -66,7 +68,7 @@ PROXY_BUCKET_LAG_MS: Final = 2_000
 LOAD_BUCKET_LAG_MS: Final = 1_000
 """The same delay for the buckets of a load."""
 _MAX_OFFSET_JITTER_MS: Final = 3_000
-"""If the offset between the two clocks changes by more than this, one of the clocks is assumed to have been set."""
+"""If the offset between the two clocks changes by more than this, one clock is assumed to have been adjusted."""
 _NEGLIGIBLE_OFFSET_MS: Final = 1_500
 """A smaller offset counts as zero, since the two clocks nearly always agree."""
 
@@ -133,8 +135,8 @@ class RequestGroup(NamedTuple):
 Arrivals = Annotated[dict[_Name, tuple[_Count, _Count]], Meta(max_length=limits.MAX_PROXIES)]
 """The number of HTTP requests and of connections that clients started, by proxy.
 
-If clients only sent data on existing connections, that activity is counted as 1. A proxy that refuses connections is
-omitted, because attempts to connect to it cannot be observed.
+If clients only sent data on existing connections, all of that activity is counted as a single arrival. A proxy that
+refuses connections is omitted, because attempts to connect to it cannot be observed.
 """
 
 
@@ -152,8 +154,10 @@ class TrafficBucket(Struct):
     samples: Annotated[list[dict[str, Any]], Meta(max_length=limits.MAX_BUCKET_SAMPLES)] = field(default_factory=list)
     unsampled: _Count = 0
     groups: Annotated[dict[_Name, RequestGroup], Meta(max_length=2)] = field(default_factory=dict)
-    """`SAMPLED` holds the requests that some fault's sampling selected, and `CONTROL` those that every sampling left
-    out. Other requests are in neither group.
+    """The requests of the groups `SAMPLED` and `CONTROL`, for faults that apply to only a sample of the requests.
+
+    A request is in `SAMPLED` if any such fault selected it, and in `CONTROL` if all such faults left it out. Other
+    requests are in neither group.
     """
     waiting: PendingRequests = field(default_factory=PendingRequests)
     arrivals: Arrivals = field(default_factory=dict)
@@ -186,7 +190,7 @@ class TrafficBucket(Struct):
                 raise UsageError(f"the traffic bucket has too many names ({len(counts)}) for {dimension!r:.40}")
             _validate_counts(counts)
         for totals_by_name in (bucket.groups, bucket.proxies):
-            _validate_counts({name: entry[:2] for name, entry in totals_by_name.items()})
+            _validate_counts({name: (totals.requests, totals.errors) for name, totals in totals_by_name.items()})
         return bucket
 
 

@@ -1,4 +1,4 @@
-"""Totals of the traffic that the data plane has relayed since it started, exported as metrics."""
+"""Totals of the traffic that the proxy process has relayed since it started, exported as metrics."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class TrafficTotals(Struct):
     """
     rate_limited: int = 0
     oldest_pending_seconds: float = 0.0
-    """The age in seconds of the oldest unanswered request at the last full second, or 0 if there is none."""
+    """The age of the oldest unanswered request, measured once per second, or 0 if there is none."""
     request_latencies: LogHistogram = field(default_factory=LogHistogram)
     """The latencies of requests."""
     injected_delays: LogHistogram = field(default_factory=LogHistogram)

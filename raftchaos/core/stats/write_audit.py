@@ -40,7 +40,7 @@ class WriteSummary(Record, frozen=True, array_like=True):
 
     count: Count = 0
     numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_MAX_REPORTED_RANGES)] = ()
-    """The first ranges of their sequence numbers, each including both ends."""
+    """The first few ranges of the writes' sequence numbers. Each range includes both ends."""
     first_ms: Count = 0
     """The time from the opening of the write log until the first of these writes was sent."""
     last_ms: Count = 0
@@ -54,7 +54,7 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
     duplicated: WriteSummary
     """The writes that are stored more than once."""
     out_of_order: WriteSummary
-    """The writes that are stored after a later write, one that was sent only after they had been confirmed."""
+    """The writes stored too late: write A counts if it is stored after B, although B was sent after A was confirmed."""
     unconfirmed: WriteSummary
     """The writes that failed but are stored nevertheless."""
 
@@ -136,9 +136,11 @@ class WriteLog:
                 if self._confirmed_at[number - 1] < latest_sent_at:
                     out_of_order.append(number)
                 latest_sent_at = max(latest_sent_at, self._sent_at[number - 1])
-        confirmed = (number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf)
+        confirmed_numbers = (
+            number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf
+        )
         return WriteAuditFindings(
-            lost=self._summarize([number for number in confirmed if number not in copies]),
+            lost=self._summarize([number for number in confirmed_numbers if number not in copies]),
             duplicated=self._summarize(sorted(number for number, count in copies.items() if count > 1)),
             out_of_order=self._summarize(sorted(out_of_order)),
             unconfirmed=self._summarize(
@@ -151,8 +153,9 @@ class WriteLog:
             return WriteSummary()
         ranges = [(numbers[0], numbers[0])]
         for number in numbers[1:]:
-            if number == ranges[-1][1] + 1:
-                ranges[-1] = ranges[-1][0], number
+            range_start, range_end = ranges[-1]
+            if number == range_end + 1:
+                ranges[-1] = range_start, number
             elif len(ranges) < _MAX_REPORTED_RANGES:
                 ranges.append((number, number))
             else:
