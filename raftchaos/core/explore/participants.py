@@ -51,7 +51,7 @@ def check_proxies_exist(
     alternatives = (
         f"they have: {results.join_names(sorted(available_proxies))}" if available_proxies else "they have none"
     )
-    message = f"no target of the search has the proxy {results.join_names(missing_proxies)} ({alternatives})"
+    message = f"no target node of the search has the proxy {results.join_names(missing_proxies)} ({alternatives})"
     hint = RunCommand("correct the name or targetNodes, or add the proxy", "raftchaos proxy add")
     return [results.refuse(results.REFUSED, message, hint=hint)]
 

@@ -1,5 +1,8 @@
 """Planning: decides whether an experiment is accepted, where it runs, and what each task does next.
 
+A *task* is an accepted experiment, a *run* is one of its steps on one node, and a *load* is traffic that raftchaos
+generates.
+
 Everything here is a pure function of the replicated state, the time, and the leader's evaluation of the services. The
 planner has no memory of its own, so a new leader continues where the old one stopped.
 

@@ -3,6 +3,9 @@
 Everything that can be known in advance is checked here, so that a task that can never run is refused immediately
 instead of waiting for its deadline. Admission also reserves the most space that the task can take in a snapshot, which
 keeps the replicated state bounded.
+
+A *run* is one step of a task on one node. An *exploration* is a task that searches for the faults that break a service.
+No experiment may start during a *halt* (an emergency stop) or a *freeze* (a scheduled period without experiments).
 """
 
 from __future__ import annotations
@@ -185,7 +188,7 @@ def max_run_bytes(task: Task, step: int) -> int:
 
 
 def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
-    """Return the additional bytes to reserve for the attempts that will continue these runs after a pause."""
+    """Return the additional bytes to reserve for the new runs that will continue `open_runs` after a pause."""
     return sum(max_run_bytes(task, run.id.step) for run in open_runs)
 
 
@@ -206,14 +209,14 @@ def max_schedule_bytes(schedule: Schedule) -> int:
 
 def used_bytes(state: ClusterState) -> int:
     """Return how many bytes of `limits.MAX_ACTIVE_STATE_BYTES` are used or reserved."""
-    nodes = sum(max_node_bytes(node) for node in state.nodes.values())
-    tasks = sum(task.reserved_bytes for task in state.tasks.values())
-    unreverted = sum(
+    node_bytes = sum(max_node_bytes(node) for node in state.nodes.values())
+    task_bytes = sum(task.reserved_bytes for task in state.tasks.values())
+    unreverted_run_bytes = sum(
         _RUN_BYTES + sum(len(target) + 2 for target in run.targets) for run in state.unreverted_runs.values()
     )
-    schedules = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
-    freezes = sum(len(pack(freeze)) for freeze in state.freezes.values())
-    return nodes + tasks + unreverted + schedules + freezes
+    schedule_bytes = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
+    freeze_bytes = sum(len(pack(freeze)) for freeze in state.freezes.values())
+    return node_bytes + task_bytes + unreverted_run_bytes + schedule_bytes + freeze_bytes
 
 
 def free_bytes(state: ClusterState) -> int:
@@ -248,7 +251,7 @@ def _check_blast_radius(task: Task, active_nodes: int) -> list[CommandResult]:
     safety_limits = task.orchestration.limits
     if safety_limits.max_pods is not None and _max_concurrent_pods(task.orchestration) > safety_limits.max_pods:
         limit_text = f"the limit is {safety_limits.max_pods} at once (maxPods)"
-        return [results.refuse(results.REFUSED, f"a step would inject faults into more pods: {limit_text}")]
+        return [results.refuse(results.REFUSED, f"a step would inject faults into too many pods: {limit_text}")]
     limit_text = (
         f"the limits allow {task.max_nodes} at once (maxNodes {_format_limit(safety_limits.max_nodes)}, maxPercent "
     )
@@ -290,16 +293,22 @@ def check_environment(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> list[CommandResult]:
     """Refuse an experiment if one of the named nodes accepts only experiments for another environment."""
-    intended = orchestration.environment
-    mismatched_node = next((nodes[name] for name in names if nodes[name].environment not in ("", intended)), None)
+    experiment_environment = orchestration.environment
+    mismatched_node = next(
+        (nodes[name] for name in names if nodes[name].environment not in ("", experiment_environment)), None
+    )
     if mismatched_node is None:
         return []
-    actual = mismatched_node.environment
-    declaration = f"the experiment is for {intended}" if intended else "the experiment names no environment"
-    message = f"{declaration}, and {mismatched_node.name} accepts only experiments for {actual}"
+    node_environment = mismatched_node.environment
+    declaration = (
+        f"the experiment is for {experiment_environment}"
+        if experiment_environment
+        else "the experiment names no environment"
+    )
+    message = f"{declaration}, and {mismatched_node.name} accepts only experiments for {node_environment}"
     hint = (
-        f"if it is meant for {actual}, write `environment: {actual}` into its spec "
-        f"(`fault inject`: --environment {actual})"
+        f"if it is meant for {node_environment}, write `environment: {node_environment}` into its spec "
+        f"(`fault inject`: --environment {node_environment})"
     )
     return [results.refuse(results.REFUSED, message, hint=hint)]
 
@@ -312,13 +321,15 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
         for assertion in orchestration.assertions
         if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
     }
-    missing = sorted(asserted_proxies.difference(known_proxies))
-    if not missing:
+    missing_proxies = sorted(asserted_proxies.difference(known_proxies))
+    if not missing_proxies:
         return []
     hint = (
         f"known proxies: {results.join_names(known_proxies)}" if known_proxies else "add one with `raftchaos proxy add`"
     )
-    return [results.refuse(results.REFUSED, f"an assertion refers to {missing[0]}, which is not a proxy", hint=hint)]
+    return [
+        results.refuse(results.REFUSED, f"an assertion refers to {missing_proxies[0]}, which is not a proxy", hint=hint)
+    ]
 
 
 def _check_rollout_label(
@@ -344,7 +355,9 @@ def _check_capabilities(
     steps = orchestration.steps
     if orchestration.mode not in ASSIGNED_MODES:
         reasons_by_node = capability.unsupported_reasons_by_node(nodes, names, steps)
-        return names, [_capability_refusal("not every target can run it", reasons_by_node)] if reasons_by_node else []
+        if not reasons_by_node:
+            return names, []
+        return names, [_capability_refusal("not every target can run the experiment", reasons_by_node)]
     refusals = []
     for step in steps:
         reasons_by_node = capability.unsupported_reasons_by_node(nodes, names, [step])

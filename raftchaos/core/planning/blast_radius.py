@@ -1,7 +1,8 @@
 """Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
 
 The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A *run* is one step of a
-task on one node.
+task on one node. A run is *live* while its faults may be active or may become active. A fault's *matcher* selects the
+traffic that the fault affects.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ def nodes_of(runs: Sequence[Run]) -> set[str]:
 def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     """Return a key for each fault of a run, or an empty set if the run's task has ended.
 
-    Runs that share a key must not share a target. The key is the fault's type. For a fault on the node's proxies it
-    includes the matcher, because a proxy applies each fault only to the traffic that it matches.
+    Runs that share a key must not share a target. The key is the fault's type. For a fault on the node's proxies, the
+    key also includes the matcher, because a proxy applies each fault only to the matching traffic.
     """
     task = state.tasks.get(run.id.task)
     if task is None:
@@ -66,9 +67,9 @@ class BlastRadius:
     def __init__(self, state: ClusterState) -> None:
         self.state = state
         self._runs = runs_in_blast_radius(state)
-        running = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
-        self._running_tasks = sorted(running, key=lambda task: task.id)
-        pod_limits = [task.orchestration.limits.max_pods for task in running]
+        running_tasks = [task for task in state.tasks.values() if task.status is TaskStatus.RUNNING]
+        self._running_tasks = sorted(running_tasks, key=lambda task: task.id)
+        pod_limits = [task.orchestration.limits.max_pods for task in running_tasks]
         self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
 
     def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:

@@ -1,7 +1,7 @@
 """Decides from a node's registry record alone whether the node can run a step.
 
 The record lists the fault types that the node supports and the names of its proxies. The catalog of faults is not
-consulted, because peers of different releases must reach the same decision.
+consulted, because nodes that run different releases must reach the same decision.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 PROXY_FAULT_TYPES: Final = frozenset({"latency", "http_error", "reset_peer"})
 """The faults that apply to all of a node's proxies if `proxy` is not set, and so need at least one proxy.
 
-This set is frozen at the first release, because replicas with different sets would diverge. For newer fault types, the
-node itself reports a missing proxy before the task is accepted.
+This set must never change, because nodes that run different releases would then reach different decisions. For newer
+fault types, the node itself reports a missing proxy before the task is accepted.
 """
 
 

@@ -1,8 +1,8 @@
 """Evaluates the `when` condition of a step.
 
-A condition is evaluated once, when the step is planned. Later leaders read the result from the step's runs. Several
-steps can share a condition: `when.of` is the index of the step that evaluates it, and `when.holds` is the result that
-this step requires.
+A condition is evaluated once, when the step is planned. Later leaders read the result from the step's *runs* (its
+executions on the nodes). Several steps can share a condition: `when.step_index` is the index of the step that evaluates
+the condition, and `when.expected_value` is the result that the present step requires.
 """
 
 from __future__ import annotations
@@ -38,8 +38,9 @@ def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> b
 
 
 def _step_result(progress: Progress, index: int) -> EarlierStep:
+    """Return the facts about an earlier step that a condition can use: its status and how much its faults affected."""
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
     slot_states = [progress.state(index, slot) for slot_step, slot in progress.started_slots if slot_step == index]
-    touched_count = sum(effect_count(runs, fault) for fault in range(len(step.faults)))
-    return EarlierStep(step.name, str(step_status(slot_states, len(slot_states))), touched_count)
+    total_effect_count = sum(effect_count(runs, fault_index) for fault_index in range(len(step.faults)))
+    return EarlierStep(step.name, str(step_status(slot_states, len(slot_states))), total_effect_count)

@@ -1,6 +1,8 @@
 """Dry runs: what submitting an experiment would do now, as shown by `--dry-run`.
 
-A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
+A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree. In the
+result, a *run* is one step on one node, a *load* is traffic that raftchaos generates, and `takers` is the number of
+nodes on which each step runs at a time.
 """
 
 from __future__ import annotations
@@ -54,8 +56,9 @@ def pack_dry_run_state(state: ClusterState) -> bytes:
 
 
 def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> PreviewAnswer:
-    """Perform a dry run on JSON-compatible data. This runs in a separate process, because large tasks take long to
-    plan.
+    """Perform a dry run on JSON-compatible data.
+
+    This function is called in a separate process, because planning a large task takes a long time.
     """
     cluster_state = snapshot.unpack(from_plain(state, bytes)).state
     return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
@@ -63,15 +66,15 @@ def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> Previe
 
 def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: int) -> PreviewAnswer:
     """Return what would happen if an experiment were submitted now."""
-    admitted = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
-    task = admitted.task
+    decision = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
+    task = decision.task
     safety_limits = orchestration.limits
     active_nodes = len(targeting.schedulable_nodes(state.nodes))
     max_concurrent = min(targeting.max_nodes(safety_limits, active_nodes), max(active_nodes, 1))
     return PreviewAnswer(
-        accepted=admitted.accepted is not None,
+        accepted=decision.accepted is not None,
         refusals=tuple(
-            RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in admitted.refusals
+            RefusalView(refusal["code"], refusal["error"], refusal.get("hint", "")) for refusal in decision.refusals
         ),
         name=orchestration.name,
         mode=orchestration.mode,
@@ -81,7 +84,7 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
         takers=0 if task is None else max_concurrent_nodes(task),
         stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.first_stages, default=0) + 1))),
         limits=BlastRadiusView(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
-        steps=tuple(_describe_steps(state, orchestration, admitted.accepted, now_ms)),
+        steps=tuple(_describe_steps(state, orchestration, decision.accepted, now_ms)),
         load=tuple(_describe_loads(state, orchestration, task)),
     )
 
@@ -92,11 +95,10 @@ def _describe_loads(
     for load in orchestration.load:
         nodes = () if task is None else tuple(assigned_nodes(load.source_nodes, task, state.nodes))
         request = redact_load(load.parameters)
-        target = (
-            f"{request.method} {request.url}"
-            if (request.url or "").startswith("http")
-            else request.url or request.address or ""
-        )
+        if (request.url or "").startswith("http"):
+            target = f"{request.method} {request.url}"
+        else:
+            target = request.url or request.address or ""
         yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
 
 
@@ -127,12 +129,12 @@ def _describe_steps(
 
 
 def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
-    """Return the runs that the planner would plan in the first iteration if all succeeded without delays."""
+    """Return the runs that the planner would plan in the first iteration if every run succeeded at once."""
     steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
     single_iteration = replace(task.orchestration, steps=steps, iterations=1)
     task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, first_stages=())
     ended_runs: list[Run] = []
-    simulated: list[tuple[RunId, float]] = []
+    simulated_runs: list[tuple[RunId, float]] = []
     for _ in range(sum(len(slots(task, index)) for index in range(len(steps))) + 1):
         commands = next_commands(PlanningRound(state, now_ms, count_runs_per_node(state)), Progress(task, ended_runs))
         plan_commands = [command for command in commands if isinstance(command, PlanRuns)]
@@ -140,14 +142,16 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
             break
         for run_id, seconds in plan_commands[0].runs:
             run = RunId.parse(run_id)
-            simulated.append((run, seconds))
+            simulated_runs.append((run, seconds))
             effects = ({TOUCHED_COUNTER: 1},) * len(steps[run.step].faults)
-            ended = Run(
+            ended_run = Run(
                 run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
             )
-            ended_runs.append(ended)
-        omitted = (
+            ended_runs.append(ended_run)
+        omitted_run_ids = (
             RunId.parse(run_id) for command in commands if isinstance(command, OmitRuns) for run_id, _ in command.runs
         )
-        ended_runs += [Run(run, RunStatus.SKIPPED, run.node, reason=run_reasons.CONDITION_FALSE) for run in omitted]
-    return simulated
+        ended_runs += [
+            Run(run, RunStatus.SKIPPED, run.node, reason=run_reasons.CONDITION_FALSE) for run in omitted_run_ids
+        ]
+    return simulated_runs

@@ -1,6 +1,7 @@
 """Estimates a task's progress for progress bars and metrics. No decision depends on the estimate.
 
-A *slot* is the work for which a step needs one node, and its successive runs are its *attempts*.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A step has one *slot* for each node
+that it needs. A slot may take several runs, which are its *attempts*.
 """
 
 from __future__ import annotations
@@ -62,11 +63,12 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
             weights[index] * _slot_fraction(state, progress.attempts(index, slot), now_ms) / slot_counts[index]
         )
     completed_iterations = progress.iteration - 1
-    fraction = (
-        (completed_iterations + min(completed_weight / sum(weights), 1.0)) / task.iterations if task.targets else 1.0
-    )
+    fraction = 1.0
+    if task.targets:
+        iteration_fraction = min(completed_weight / sum(weights), 1.0)
+        fraction = (completed_iterations + iteration_fraction) / task.iterations
     findings = task.exploration_progress.findings
-    # Most explorations end long before their deadline.
+    # An exploration (a search for weak spots) usually ends long before its deadline, so use its own estimate.
     if findings.remaining_seconds is not None and findings.seconds:
         fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
     return ProgressEstimate(fraction, tuple(map(step_status, states, slot_counts)))
@@ -95,15 +97,17 @@ def current_step(task: Task, runs: Iterable[Run]) -> int:
 
 
 def _slot_fraction(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
-    """Return the completed part of a slot. An attempt after a pause continues the work, and any other starts over."""
+    """Return the completed part of a slot. An attempt starts from zero unless it follows a pause."""
     if state not in UNSETTLED_STATES:
         return 1.0
     if state is SlotState.EMPTY:
         return 0.0
-    last = attempts[-1]
+    last_attempt = attempts[-1]
     full_seconds = max(attempts[0].duration_seconds, _MIN_DURATION_SECONDS)
-    earlier_seconds = max(full_seconds - last.duration_seconds, 0.0)
-    if last.status is RunStatus.REVERTING:
+    earlier_seconds = max(full_seconds - last_attempt.duration_seconds, 0.0)
+    if last_attempt.status is RunStatus.REVERTING:
         return 1.0
-    active_seconds = max((last.ended_ms or now_ms) - last.active_ms, 0) / 1000 if last.active_ms else 0.0
-    return min((earlier_seconds + min(active_seconds, last.duration_seconds)) / full_seconds, 1.0)
+    active_seconds = (
+        max((last_attempt.ended_ms or now_ms) - last_attempt.active_ms, 0) / 1000 if last_attempt.active_ms else 0.0
+    )
+    return min((earlier_seconds + min(active_seconds, last_attempt.duration_seconds)) / full_seconds, 1.0)

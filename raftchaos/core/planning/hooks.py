@@ -1,6 +1,7 @@
 """Decides when a task's hooks, the calls to external systems at its start and end, are due.
 
-The leader marks the hooks as due in the log. A node then calls them (`raftchaos.agent.hooks`) and reports the results.
+A *task* is an accepted experiment. The leader marks its hooks as due in the replicated log. A node then calls them
+(`raftchaos.agent.hooks`) and reports the results.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from raftchaos.model.state.resolved import HookAt
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 
 _END_HOOK_TIMEOUT_SECONDS: Final = 300.0
-"""How long a task waits for its end hooks. There may be no node left that can call them."""
+"""The longest wait for a task's end hooks. The limit is needed because no node may be left to call them."""
 
 
-def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Command]) -> list[Command]:
+def gate_on_hooks(round_: PlanningRound, progress: Progress, planned_commands: list[Command]) -> list[Command]:
     """Return a task's planned commands, or hold them back while hooks have to be called first.
 
     While the commands are held back, the result is one of the following:
@@ -34,17 +35,17 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Comma
     term = round_.state.term
     # A start hook may have silenced alerts, so the end hooks must run even if no fault was injected.
     has_begun = task.started_ms or task.hook_phase is not None
-    finish_command = next((command for command in planned if isinstance(command, FinishTask)), None)
+    finish_command = next((command for command in planned_commands if isinstance(command, FinishTask)), None)
     no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
-    if no_step_ran and any(isinstance(command, PlanRuns) for command in planned):
+    if no_step_ran and any(isinstance(command, PlanRuns) for command in planned_commands):
         hook_phase = HookAt.START
     elif finish_command is not None and has_begun and not round_.state.halted:
         hook_phase = HookAt.END
     else:
-        return planned
+        return planned_commands
     hook_indexes = [index for index, hook in enumerate(task.orchestration.hooks) if hook_phase in hook.at]
     if not hook_indexes:
-        return planned
+        return planned_commands
     if task.hook_phase is not hook_phase:
         return [
             CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.evaluation)
@@ -55,6 +56,7 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned: list[Comma
             reason = StartHookFailed(task.orchestration.hooks[hook].action.name, failure)
             return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
     timed_out = round_.now_ms - task.hooks_due_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
-    return (
-        planned if len(failure_by_called_hook) == len(hook_indexes) or (hook_phase is HookAt.END and timed_out) else []
-    )
+    all_hooks_called = len(failure_by_called_hook) == len(hook_indexes)
+    if all_hooks_called or (hook_phase is HookAt.END and timed_out):
+        return planned_commands
+    return []

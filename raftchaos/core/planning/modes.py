@@ -6,7 +6,8 @@ a slot, and in which failures end the task. A mode's function returns the comman
 task waits, or None once the iteration is over.
 
 A planned run is an *offer*, which expires if no node requests it in time. An *exploration* is a task that searches for
-weak spots; its state is in `Task.searched`.
+weak spots; its state is in `Task.exploration_progress`. A *rollout* extends an experiment to more nodes in *stages*. To
+*wind down* a task is to revert its faults and end it early.
 """
 
 from __future__ import annotations
@@ -91,12 +92,12 @@ def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command
         return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
     if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
         return [EndSearch(round_.state.term, task.id, run_reasons.ENTRY_PROXY_LOST)]
-    due = [
+    due_attempts = [
         (0, name, name)
         for name, state in progress.states(0).items()
         if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and name in nodes and nodes[name].schedulable
     ]
-    return _plan_attempts(round_, progress, due) if due else []
+    return _plan_attempts(round_, progress, due_attempts) if due_attempts else []
 
 
 def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
@@ -195,7 +196,7 @@ def _plan_steps(
         only_node: If it is set, only this node's slots are planned.
     """
     orchestration = progress.task.orchestration
-    concurrent = orchestration.steps_in_parallel
+    is_concurrent = orchestration.steps_in_parallel
     step_order = (
         sequential.remaining_steps(progress)
         if orchestration.is_sequential_exploration
@@ -218,7 +219,7 @@ def _plan_steps(
             will_be_skipped = only_node and skip_reason(round_.state.nodes, only_node)
             origin_ms = (
                 _delay_origin_ms(progress, index, only_node)
-                if concurrent and not has_started
+                if is_concurrent and not has_started
                 else progress.last_ended_ms
             )
             if has_started or will_be_skipped or _delay_is_over(round_, progress, index, origin_ms):
@@ -227,7 +228,7 @@ def _plan_steps(
                 )
         is_unsettled = not UNSETTLED_STATES.isdisjoint(states.values())
         has_unsettled_steps = has_unsettled_steps or is_unsettled
-        if concurrent:
+        if is_concurrent:
             continue
         if is_unsettled:
             break
@@ -301,9 +302,9 @@ def _wind_down_if_failed(
 
 
 def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Return the commands that finish a task that starts no more runs, once its runs have ended.
+    """Return the commands that finish a task, or an empty list while it must wait. The task starts no more runs.
 
-    If faults were active and the task checks the service afterward, it first waits for the recovery.
+    If faults were active and the task checks the service afterward, the task first waits for the service to recover.
     """
     task = progress.task
     term = round_.state.term
@@ -347,12 +348,15 @@ def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> b
         return False
     health = round_.evaluator.assess_health(task)
     was_retargeted = any(run.id.step == step and run.reason == run_reasons.TARGET_REPLACED for run in iteration_runs)
-    return (health.awaits_recovery and not was_retargeted) or bool(
-        health.wait_reason and (task.awaiting_health_since_ms or not task.may_have_injected)
-    )
+    if health.awaits_recovery and not was_retargeted:
+        return True
+    needs_healthy_service = bool(task.awaiting_health_since_ms) or not task.may_have_injected
+    return bool(health.wait_reason) and needs_healthy_service
 
 
-def _plan_attempts(round_: PlanningRound, progress: Progress, due: list[tuple[int, str, str]]) -> list[Command]:
+def _plan_attempts(
+    round_: PlanningRound, progress: Progress, due_attempts: list[tuple[int, str, str]]
+) -> list[Command]:
     """Plan the next attempts of one step's slots, each given as (step, slot, node).
 
     A run that its node certainly cannot take is planned and immediately skipped, so that the report covers every node.
@@ -361,46 +365,47 @@ def _plan_attempts(round_: PlanningRound, progress: Progress, due: list[tuple[in
     """
     term = round_.state.term
     task = progress.task
-    if _waits_for_health(round_, progress, due[0][0]):
+    step_index, _, _ = due_attempts[0]
+    if _waits_for_health(round_, progress, step_index):
         return []
     if progress.needs_pod_lookup:
         return []
     try:
-        should_run = evaluate_condition(progress, due[0][0], round_.evaluator)
+        should_run = evaluate_condition(progress, step_index, round_.evaluator)
     except ExpressionError as error:
-        failure = ConditionNotEvaluated(task.orchestration.steps[due[0][0]].name, str(error))
+        failure = ConditionNotEvaluated(task.orchestration.steps[step_index].name, str(error))
         explanation = Explanation.of(ReasonCategory.STEP_FAILED, failure)
         return [WindDownTask(term, task.id, str(TaskStatus.FAILED), explanation)]
-    if should_run is None or (not should_run and _waits_for_condition(round_, progress, due[0][0])):
+    if should_run is None or (not should_run and _waits_for_condition(round_, progress, step_index)):
         return []
-    planned: list[tuple[str, float]] = []
-    omitted: list[tuple[str, float]] = []
+    planned_runs: list[tuple[str, float]] = []
+    omitted_runs: list[tuple[str, float]] = []
     skip_commands: list[Command] = []
     is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
-    for step, slot, node in due:
+    for step, slot, node in due_attempts:
         run, seconds = progress.next_run(step, slot, node)
         if _is_uninvolved(task.orchestration.steps[step], round_.state.nodes.get(node)):
-            omitted.append((str(run), seconds))
+            omitted_runs.append((str(run), seconds))
             continue
-        planned.append((str(run), seconds))
+        planned_runs.append((str(run), seconds))
         if node != ANY_NODE:
             round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
         reason = "" if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
         if reason:
             skip_commands.append(SkipRun(term, str(run), reason))
     if not should_run:
-        return [OmitRuns(term, task.id, planned)]
+        return [OmitRuns(term, task.id, planned_runs)]
     commands: list[Command] = []
-    if planned:
-        commands.append(PlanRuns(term, task.id, planned))
+    if planned_runs:
+        commands.append(PlanRuns(term, task.id, planned_runs))
     commands += skip_commands
-    if omitted:
-        commands.append(OmitRuns(term, task.id, omitted))
+    if omitted_runs:
+        commands.append(OmitRuns(term, task.id, omitted_runs))
     return commands
 
 
 def _is_uninvolved(step: ResolvedStep, node: Node | None) -> bool:
-    """Return whether all proxies of an exploration's set of faults are on other nodes."""
+    """Return whether a node has nothing to do in an exploration's step, because it runs none of the step's proxies."""
     return node is not None and all(step.is_left_to_other_nodes(fault, node.proxies) for fault in step.faults)
 
 
@@ -421,8 +426,11 @@ def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -
 def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_ms: int) -> bool:
     """Return whether the step's delay has passed since `origin_ms` or, if that is 0, since the task could begin."""
     task = progress.task
-    delay = task.orchestration.steps[step].delay_before_seconds
-    return delay <= 0 or round_.now_ms - (origin_ms or task.approved_ms or task.submitted_ms) >= delay * 1000
+    delay_seconds = task.orchestration.steps[step].delay_before_seconds
+    return (
+        delay_seconds <= 0
+        or round_.now_ms - (origin_ms or task.approved_ms or task.submitted_ms) >= delay_seconds * 1000
+    )
 
 
 def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slot: str) -> str:
@@ -439,10 +447,10 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
     task = progress.task
     nodes = round_.state.nodes
     steps = [task.orchestration.steps[step]]
-    capable = [
+    capable_nodes = [
         name for name in task.targets if name in nodes and not capability.unsupported_reasons(nodes[name], steps)
     ]
-    candidates = [name for name in capable if nodes[name].schedulable] or capable or list(task.targets)
+    candidates = [name for name in capable_nodes if nodes[name].schedulable] or capable_nodes or list(task.targets)
     attempts = progress.attempts(step, slot)
     if attempts and attempts[-1].reason == run_reasons.TARGET_REPLACED and attempts[-1].node in candidates:
         return attempts[-1].node

@@ -2,10 +2,11 @@
 
 `plan` is a pure function of the state, the time and the evaluation of the services, so a new leader continues where the
 old one stopped. `plan` may be called any number of times, because the state machine refuses commands that have already
-been applied. It iterates in sorted order, so equal states give equal plans.
+been applied. The planner iterates in sorted order, so equal states give equal plans.
 
 A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. An
-*exploration* is a task that searches for weak spots.
+*exploration* is a task that searches for the faults that break a service. A *halt* is an emergency stop of all
+experiments.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
     if not (task.orchestration.is_sequential_exploration and task.started_ms):
         return []
     findings = findings_of(progress)
-    return (
-        [] if findings == task.exploration_progress.findings else [RecordFindings(round_.state.term, task.id, findings)]
-    )
+    if findings == task.exploration_progress.findings:
+        return []
+    return [RecordFindings(round_.state.term, task.id, findings)]
 
 
 def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
@@ -78,9 +79,9 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
         return []
     if _is_halt_in_flight(round_, progress):
         return []
-    unreverted = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
-    if unreverted:
-        explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted[0]))
+    unreverted_runs = [run for run in progress.runs if run.status is RunStatus.REVERT_FAILED]
+    if unreverted_runs:
+        explanation = Explanation.of(ReasonCategory.STEP_FAILED, not_reverted(unreverted_runs[0]))
         return [_wind_down(round_, task, TaskStatus.REVERT_FAILED, explanation)]
     if (evaluations := _plan_step_evaluations(round_, progress)) is not None:
         return evaluations
@@ -107,12 +108,13 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
         if outcome is None:
             continue
         survival = outcome.survival
+        # A step with a `stage` searches for the breaking point, so a breach is expected and does not end the task.
         ends_task = survival is Survival.BROKE and task.orchestration.steps[window.step].stage is None
         if survival is Survival.BROKE and outcome.is_confounded:
             survival = Survival.UNCLEAR
         needs_recovery = outcome.outage_continues or outcome.survival is Survival.BROKE
         inconclusive_reason = outcome.reason if survival is Survival.UNCLEAR else None
-        broke_in = outcome.breach_location if ends_task and not inconclusive_reason else None
+        breach_location = outcome.breach_location if ends_task and not inconclusive_reason else None
         commands.append(
             RecordStepEvaluation(
                 term,
@@ -124,14 +126,18 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
                 inconclusive_reason,
                 outcome.probe_counts,
                 needs_recovery,
-                broke_in,
+                breach_location,
             )
         )
         if ends_task:
             category = ReasonCategory.UNKNOWN if outcome.is_confounded else ReasonCategory.STEADY_STATE
             explanation = Explanation.of(category, outcome.reason, progress.rollout_position)
             return [*commands, _wind_down(round_, task, TaskStatus.ABORTED, explanation)]
-    return commands if commands or (awaits_result and not _has_pending_concurrent_steps(progress)) else None
+    if commands:
+        return commands
+    if awaits_result and not _has_pending_concurrent_steps(progress):
+        return []
+    return None
 
 
 def _has_pending_concurrent_steps(progress: Progress) -> bool:
@@ -177,8 +183,8 @@ def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
     return commands
 
 
-def _wind_down(round_: PlanningRound, task: Task, final: TaskStatus, explanation: Explanation) -> WindDownTask:
-    return WindDownTask(round_.state.term, task.id, str(final), explanation)
+def _wind_down(round_: PlanningRound, task: Task, final_status: TaskStatus, explanation: Explanation) -> WindDownTask:
+    return WindDownTask(round_.state.term, task.id, str(final_status), explanation)
 
 
 def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
@@ -199,7 +205,7 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
 def count_runs_per_node(state: ClusterState) -> dict[str, int]:
     """Return how many runs each node has or is about to have."""
     counts: dict[str, int] = {}
-    planned = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
-    for run in runs_in_blast_radius(state) + planned:
+    planned_runs = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
+    for run in runs_in_blast_radius(state) + planned_runs:
         counts[run.node] = counts.get(run.node, 0) + 1
     return counts

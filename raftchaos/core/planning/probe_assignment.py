@@ -1,6 +1,7 @@
 """Assigns each probe and load to the nodes that run it.
 
-The assignment is a function of the replicated state, so all peers agree on it without exchanging messages.
+A *probe* is a repeated check of a service, and a *load* is traffic that raftchaos generates. The assignment is a
+function of the replicated state, so all nodes agree on it without exchanging messages.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from raftchaos.model.state.tasks import Task
 
 
 class ProbeAssignmentCache:
-    """A cache of probe assignments, which are recomputed when the registry or a task's targets change."""
+    """A cache of probe assignments, which are recomputed when the cluster's nodes or a task's targets change."""
 
     def __init__(self) -> None:
         self._nodes: Mapping[str, Node] = {}
@@ -46,15 +47,15 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
     Args:
         placement: Where the probe or load is configured to run.
     """
-    eligible = sorted(
+    eligible_nodes = sorted(
         name
         for name, node in nodes.items()
-        if node.incarnation
+        if node.incarnation  # This counts the node's starts, and is 0 if it has never started.
         and node.status is not NodeStatus.FAILED
         and node.environment in ("", task.orchestration.environment)
     )
     if isinstance(placement, SourcePolicy):
         if placement is SourcePolicy.TARGETS:
-            return [name for name in eligible if name in task.targets]
-        return sorted(eligible, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
-    return [name for name in eligible if matches(nodes[name], placement)]
+            return [name for name in eligible_nodes if name in task.targets]
+        return sorted(eligible_nodes, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
+    return [name for name in eligible_nodes if matches(nodes[name], placement)]

@@ -1,4 +1,8 @@
-"""Target selection: which nodes an experiment may affect, and how many at once. It happens once, at submission."""
+"""Target selection: which nodes an experiment may affect, and how many at once.
+
+Targets are selected once, at submission. A *run* is one step of an experiment on one node. A *rollout* extends an
+experiment to more nodes in successive *stages*.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,8 @@ def schedulable_nodes(nodes: Mapping[str, Node]) -> list[str]:
 def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> NodeSelection:
     """Select the nodes that an experiment may affect.
 
-    In peerToPeer, `count` and `percent` do not narrow the selection. They set how many of the nodes run each step.
+    In the coordination mode peerToPeer, `count` and `percent` do not narrow the selection. They set how many of the
+    nodes run each step.
     """
     rule = orchestration.targets
     if orchestration.targets_pods:
@@ -46,7 +51,7 @@ def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration
     return NodeSelection(tuple(sorted(names)))
 
 
-def selection_size(rule: TargetRule | PodRule, matching: int) -> int | None:
+def selection_size(rule: TargetRule | PodRule, matching_count: int) -> int | None:
     """Return how many of the matching nodes or pods a rule selects, or None if it sets no number.
 
     A percentage is rounded up, to at least one.
@@ -54,7 +59,7 @@ def selection_size(rule: TargetRule | PodRule, matching: int) -> int | None:
     if rule.count is not None:
         return rule.count
     if rule.percent is not None:
-        return max(1, -(-matching * rule.percent // 100))
+        return max(1, (matching_count * rule.percent + 99) // 100)
     return None
 
 
@@ -108,12 +113,12 @@ def unavailable_reason(node: Node) -> str:
 
 
 def _select_by_name(nodes: Mapping[str, Node], names: tuple[str, ...]) -> NodeSelection:
-    requested = sorted(set(names))
-    registered = [name for name in requested if name in nodes]
-    reasons = [(name, unavailable_reason(nodes[name])) for name in registered]
+    requested_names = sorted(set(names))
+    registered_names = [name for name in requested_names if name in nodes]
+    reasons = [(name, unavailable_reason(nodes[name])) for name in registered_names]
     return NodeSelection(
         names=tuple(name for name, reason in reasons if not reason),
-        unknown=tuple(name for name in requested if name not in nodes),
+        unknown=tuple(name for name in requested_names if name not in nodes),
         unavailable=tuple((name, reason) for name, reason in reasons if reason),
     )
 

@@ -2,7 +2,7 @@
 
 An *exploration* is the automatic search for faults that break a service, and a *candidate* is one kind of fault at one
 proxy. A candidate names one fault type, but its proxy may carry both protocols. A fault that has no effect on one
-protocol would make the service look resilient, so for that protocol it is replaced by its closest equivalent.
+protocol would make the service look resilient, so it is replaced by its closest equivalent in that protocol.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ def http_equivalent(fault: CandidateFault, *, is_global: bool) -> CandidateFault
         is_global: Whether the fault affects all requests while it is active, rather than selected single requests.
     """
     match fault.parameters:
-        case ResetPeerParameters() as reset if not is_global:  # A timer would hit another request, or none.
+        # The reset is timed from the request's first byte. Otherwise it would hit another request, or none.
+        case ResetPeerParameters() as reset if not is_global:
             return CandidateFault(fault.type, replace(reset, since="firstByte"))
         case GrpcParameters(action="status") as grpc:
             status_code = HTTP_STATUSES[grpc_status_number(grpc.status or "UNAVAILABLE")]

@@ -1,7 +1,8 @@
 """The replicated state of an exploration: what it may try, and what it has found.
 
-A *candidate* is one kind of fault at one proxy. A *fault set* is a sorted tuple of indexes into
-`Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the service.
+An *exploration* is the automatic search for weak spots. A *candidate* is one kind of fault at one proxy. A *fault set*
+is a sorted tuple of indexes into `Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the
+service.
 
 The *entry* is the proxy in front of the service. It selects the requests that take part, the *participants*, and gives
 each a *trial token*: a header value that tells the other proxies which faults to apply. A *global fault* cannot be
@@ -81,7 +82,10 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     known: tuple[FaultSet, ...] = ()
     """The accepted weak spots, which are never tried and do not fail the task."""
     error_share: _Share = 0.01
-    """The tolerated increase in the failure rate. A fault set that exceeds all its subsets by more is a weak spot."""
+    """The tolerated increase in the failure rate.
+
+    A fault set is a weak spot if its failure rate exceeds that of each of its subsets by more than this share.
+    """
     late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
     """The latency above which a request counts as failed, or None if there is no latency objective."""
     error_texts: tuple[Text, ...] = ()
@@ -118,7 +122,7 @@ class ArmResult(Record, frozen=True):
 
 
 class WeakSpot(Record, frozen=True, omit_defaults=True):
-    """A fault set that breaks the service, while no set with one fault less does."""
+    """A fault set that breaks the service, but no longer does if any one of its faults is removed."""
 
     faults: FaultSet
     endpoints: tuple[Text, ...]
@@ -244,11 +248,13 @@ class Findings(Record, frozen=True, omit_defaults=True):
     cells: tuple[FaultSetResult, ...] = ()
     """The results for single faults and pairs. Sets that are still open are absent; see `fault_sets_to_settle`."""
     reach: tuple[ProxyReach, ...] = ()
+    """For each proxy, its traffic and whether the trial tokens arrive there."""
     strains: tuple[LoadAmplification, ...] = ()
     """The load amplification of those faults that cause any."""
     unsearched: tuple[Text, ...] = ()
-    """The busiest endpoints that got no faults, because they had too few participants or failed too often without
-    faults.
+    """The busiest endpoints that got no faults.
+
+    These endpoints had too few participants, or failed too often without faults.
     """
     unsearched_share: _Share = 0.0
     """The share of all requests that went to endpoints with too few participants."""
@@ -263,9 +269,9 @@ class Findings(Record, frozen=True, omit_defaults=True):
     @property
     def header_reaches_no_proxy(self) -> bool:
         """Whether proxies see HTTP requests, but none with the header. Clients may be bypassing the entry."""
-        return {reach.passing for reach in self.reach} - {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP} == {
-            HeaderPropagation.DROPPED
-        }
+        irrelevant_results = {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP}
+        results_at_http_proxies = {reach.passing for reach in self.reach} - irrelevant_results
+        return results_at_http_proxies == {HeaderPropagation.DROPPED}
 
 
 def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
@@ -275,21 +281,24 @@ def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[F
     the same proxy, or two global faults.
     """
     candidates = exploration.candidates
-    accepted = set(exploration.known)
+    accepted_weak_spots = set(exploration.known)
     results = {spot.faults: FaultSetResult(spot.faults, FaultSetState.BROKEN, 0, 0) for spot in findings.weak_spots}
-    pairable = [index for index in range(len(candidates)) if (index,) not in accepted and (index,) not in results]
+    pairable_faults = [
+        index for index in range(len(candidates)) if (index,) not in accepted_weak_spots and (index,) not in results
+    ]
     results |= {result.faults: result for result in findings.cells}
     fault_sets: list[FaultSet] = [(index,) for index in range(len(candidates))]
     if exploration.at_once > 1:
-        for pair in combinations(pairable, 2):
-            first = candidates[pair[0]]
-            second = candidates[pair[1]]
-            if first.proxy != second.proxy and not (first.everybody and second.everybody):
-                fault_sets.append(pair)
+        for first_index, second_index in combinations(pairable_faults, 2):
+            first = candidates[first_index]
+            second = candidates[second_index]
+            are_both_global = first.everybody and second.everybody
+            if first.proxy != second.proxy and not are_both_global:
+                fault_sets.append((first_index, second_index))
     return [
         results.get(faults) or FaultSetResult(faults, FaultSetState.OPEN, 0, 0)
         for faults in fault_sets
-        if faults not in accepted
+        if faults not in accepted_weak_spots
     ]
 
 
@@ -304,9 +313,8 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     last_global_fault: FaultIndex | None = None
     """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
     global_fault_ended_ms: Count = 0
-    """The time at which the `last_global_fault` fault ended, or 0 if it was still active when the exploration ended."""
+    """The time at which `last_global_fault` ended, or 0 if it was still active when the exploration ended."""
     step_counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
     """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
     repeated_step: Count | None = None
-    """The index of the step that is being repeated, because a lost node or an expired lease invalidated its first run.
-    """
+    """The index of the step that is being repeated because its first attempt was disturbed, as by a lost node."""

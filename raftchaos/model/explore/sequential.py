@@ -30,34 +30,41 @@ def enumerate_fault_sets(exploration: Exploration) -> Iterator[FaultSet]:
     Each set has at most one fault per proxy, and contains no set that the user has accepted as a known weak spot.
     """
     candidates = exploration.candidates
-    accepted = set(exploration.known)
-    eligible: set[FaultSet] = {()}
+    accepted_weak_spots = set(exploration.known)
+    eligible_sets: set[FaultSet] = {()}
     for size in range(1, exploration.at_once + 1):
         indexes = (
-            range(len(candidates)) if size == 1 else sorted({index for fault_set in eligible for index in fault_set})
+            range(len(candidates))
+            if size == 1
+            else sorted({index for fault_set in eligible_sets for index in fault_set})
         )
         for faults in combinations(indexes, size):
             has_distinct_proxies = len({candidates[index].proxy for index in faults}) == size
-            if has_distinct_proxies and faults not in accepted and eligible.issuperset(combinations(faults, size - 1)):
-                eligible.add(faults)
+            if (
+                has_distinct_proxies
+                and faults not in accepted_weak_spots
+                and eligible_sets.issuperset(combinations(faults, size - 1))
+            ):
+                eligible_sets.add(faults)
                 yield faults
 
 
 def step_for_fault_set(
     exploration: Exploration, faults: FaultSet, seconds: float, disarm: tuple[str, ...]
 ) -> ResolvedStep:
-    """Return the step that tries a fault set. If the service breaks during it, the step ends but the task continues.
+    """Return the step that tries a fault set. If the service breaks, the step ends but the task continues.
 
     `disarm` names the safety nets that the experiment switches off.
     """
-    chosen = [exploration.candidates[index] for index in faults]
-    name = " + ".join(map(str, chosen))
+    candidates = [exploration.candidates[index] for index in faults]
+    name = " + ".join(map(str, candidates))
     suffix = f" {'+'.join(map(str, faults))}"  # This keeps truncated names unique.
     return ResolvedStep(
         name if len(name) <= limits.MAX_NAME_LENGTH else name[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix,
-        ", ".join(candidate.type for candidate in chosen),
+        ", ".join(candidate.type for candidate in candidates),
         tuple(
-            ResolvedFault(candidate.type, {**candidate.parameters, "proxy": [candidate.proxy]}) for candidate in chosen
+            ResolvedFault(candidate.type, {**candidate.parameters, "proxy": [candidate.proxy]})
+            for candidate in candidates
         ),
         seconds,
         delay_before_seconds=_PAUSE_FRACTION * seconds,
@@ -77,9 +84,9 @@ def describe_exploration_cost(experiment: ResolvedOrchestration) -> str:
         deadline_note = f", but the deadline ends the search after {_format_duration(experiment.deadline_seconds)}"
     sets = "sets" if len(experiment.steps) > 1 else "set"
     return (
-        f"{experiment.name} hits all customers: up to {len(experiment.steps)} {sets} of faults, one after another, "
+        f"{experiment.name} affects all customers: up to {len(experiment.steps)} {sets} of faults, one after another, "
         f"for {experiment.steps[0].duration_seconds:g} s each. That takes about {_format_duration(seconds)} if nothing "
-        f"breaks{deadline_note}. Each weak spot is an outage until the steady state notices it; the search ends when "
+        f"breaks{deadline_note}. Each weak spot is an outage until a probe detects it; the search ends when "
         f"{experiment.explore.failures_at_most} requests have failed."
     )
 

@@ -1,4 +1,7 @@
-"""The `explore` section of an experiment, which describes an automatic search for weak spots."""
+"""The `explore` section of an experiment, which describes an automatic search for weak spots.
+
+A *weak spot* is a minimal set of faults that breaks a service. The search is also called an *exploration*.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,9 @@ _Proxies = Annotated[list[ProxyName], Meta(max_length=limits.MAX_EXPLORE_PROXIES
 _WeakSpot = Annotated[
     list[Annotated[str, Meta(max_length=256)]],
     Meta(min_length=1, max_length=limits.MAX_WEAK_SPOT_FAULTS),
-    ErrorMessage("a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one, [[a.down], [b.down]] are two"),
+    ErrorMessage(
+        "a list of 1 to 3 faults for each weak spot: [[a.down, b.down]] is one weak spot, [[a.down], [b.down]] are two"
+    ),
 ]
 
 

@@ -1,8 +1,13 @@
 """Validation of `spec.explore`, and its translation into steps and a steady state.
 
+An *exploration*, or *search*, looks for *weak spots*: minimal sets of faults that break a service. The *steady state*
+is the list of probes that a healthy service passes. A *candidate* is one kind of fault at one proxy. A *global fault*
+affects all requests, and is used at the proxies listed in `explore.everybody`.
+
 An exploration normally becomes a single step with the fault `explore`. The *entry*, the proxy in front of the service,
 then selects the requests that get faults. These *participants* are expected to fail, so the steady state is adjusted to
-watch only the other requests meanwhile. With `identity: none`, each fault set becomes a step of its own instead.
+watch only the other requests during the search. With `identity: none`, each fault set becomes a step of its own
+instead.
 """
 
 from __future__ import annotations
@@ -73,11 +78,9 @@ def resolve_exploration(
         look_only=explore.look_only,
     )
     if exploration.is_sequential and len(candidates) <= limits.MAX_EXPLORE_FAULTS:
-        return (
-            _resolve_sequential(explore_context, spec, experiment, exploration, objectives)
-            if len(context.problems.recorded) == problem_count
-            else None
-        )
+        if len(context.problems.recorded) != problem_count:
+            return None
+        return _resolve_sequential(explore_context, spec, experiment, exploration, objectives)
     if (
         len(candidates) > limits.MAX_EXPLORE_FAULTS
         or len(pack(exploration)) * (len(explore.proxies) + 1) > _MAX_EXPLORATION_BYTES
@@ -121,7 +124,9 @@ def _resolve_sequential(
         if fault_sets:
             context.report(context.path, actual, SizeLimitExceeded(expected))
         else:
-            context.report(context.path, "only known faults", FieldConflict("at least one fault to try"))
+            context.report(
+                context.path, "only faults that are listed in `known`", FieldConflict("at least one fault to try")
+            )
         return None
     probes = experiment.steady_state
     entry_probes = (
@@ -155,8 +160,8 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
     rules: tuple[tuple[object, Path, str, str], ...] = (
         (spec.target_pods, ("targetPods",), "pods", "nodes, whose proxies are in front of the pods"),
         (spec.target_services, ("targetServices",), "services", "nodes, whose proxies are in front of the services"),
-        (spec.rollout, ("rollout",), "a rollout", "one or the other; safety.customersPercent limits a search"),
-        (spec.max_iterations > 1, ("maxIterations",), f"{spec.max_iterations}", "1; `schedule` repeats a search"),
+        (spec.rollout, ("rollout",), "a rollout", "no rollout; use safety.customersPercent to limit a search"),
+        (spec.max_iterations > 1, ("maxIterations",), f"{spec.max_iterations}", "1; use `schedule` to repeat a search"),
         (
             spec.coordination_mode != "parallel",
             ("coordinationMode",),
@@ -174,7 +179,7 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         (
             safety.abort_on_health_below,
             ("safety", "abortOnHealthBelow"),
-            "the health of nodes",
+            "a limit on the health score of nodes",
             "a probe of the entry's traffic: the health score also counts requests with injected faults",
         ),
         (
@@ -199,7 +204,11 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
                 "100, because all requests get the same faults",
             ),
             (explore.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
-            (explore.look_only, ("explore", "lookOnly"), "a header to look for"),
+            (
+                explore.look_only,
+                ("explore", "lookOnly"),
+                "an `identity` header, because lookOnly reports where that header arrives",
+            ),
         )
         yield from (
             (path, "this field together with identity: none", expected)
@@ -222,7 +231,7 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         )
     for index, probe in enumerate(spec.steady_state):
         if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
-            actual = "only chaos, for a probe that also counts requests with injected faults"
+            actual = "chaos as the only phase of a probe that also counts requests with injected faults"
             yield (
                 ("steadyState", index, "during"),
                 actual,
@@ -284,8 +293,8 @@ def _resolve_candidates(context: ValidationContext, explore: Explore) -> tuple[C
 def _build_candidate(proxy: str, kind: ExploreFault, fault: ResolvedFault, *, is_global: bool) -> Candidate:
     if is_global and fault.type == "http_error":  # Most proxies with global faults do not carry HTTP.
         fault = ResolvedFault("reset_peer", {})
-    complete = parse_model_or_raise(FAULTS[fault.type].parameters, fault.parameters).to_document()
-    parameters = {key: value for key, value in complete.items() if key != "probability"}
+    complete_parameters = parse_model_or_raise(FAULTS[fault.type].parameters, fault.parameters).to_document()
+    parameters = {key: value for key, value in complete_parameters.items() if key != "probability"}
     return Candidate(proxy, kind.name, fault.type, parameters, is_global)
 
 
@@ -329,14 +338,14 @@ def _entry_objectives(probes: Sequence[ResolvedProbe], entry: str) -> dict[str, 
     """
     precedence = [("proxy", entry), ("load", None), (None, None)]
     traffic_probes = [probe for probe in probes if probe.type == traffic.PROBE.type]
-    ordered = [
+    probes_by_precedence = [
         probe
         for key, value in precedence
         for probe in traffic_probes
         if next(iter(probe.parameters), None) == key and value in (None, probe.parameters.get("proxy"))
     ]
     objectives: dict[str, Any] = {"errorShareBelow": _DEFAULT_ERROR_SHARE}
-    for probe in reversed(ordered):
+    for probe in reversed(probes_by_precedence):
         objectives |= {key: probe.expect[key] for key in ("errorShareBelow", "latency") if key in probe.expect}
     return objectives
 
@@ -362,17 +371,19 @@ def _exclude_participants(
     Participants are expected to fail, so probes that count them apply only before and after the faults. A probe of the
     entry's traffic is added if there is none. If all requests take part, no traffic probe applies during the faults.
     """
-    adjusted = []
+    adjusted_probes = []
     has_entry_probe = False
     for probe in probes:
         sees_participants = _sees_participants(probe.type, probe.parameters, probe.expect, exploration)
         has_entry_probe |= probe.type == traffic.PROBE.type and not sees_participants
-        adjusted.append(_without_chaos_phase(probe) if sees_participants else probe)
+        adjusted_probes.append(_without_chaos_phase(probe) if sees_participants else probe)
     if not has_entry_probe:
-        adjusted.append(_entry_traffic_probe(_NON_PARTICIPANTS_PROBE_NAME, probes, exploration, objectives))
+        adjusted_probes.append(_entry_traffic_probe(_NON_PARTICIPANTS_PROBE_NAME, probes, exploration, objectives))
     if exploration.customers_share < 1:
-        return tuple(adjusted)
-    return tuple(_without_chaos_phase(probe) if probe.type == traffic.PROBE.type else probe for probe in adjusted)
+        return tuple(adjusted_probes)
+    return tuple(
+        _without_chaos_phase(probe) if probe.type == traffic.PROBE.type else probe for probe in adjusted_probes
+    )
 
 
 def _entry_traffic_probe(

@@ -20,6 +20,6 @@ To add a reason, define its class, add it to the union at the end of its module,
 reports a missing case, and `tests/unit/model/test_reason_sentences.py` a missing example.
 
 Reasons are stored in the replicated log as arrays. The name of a class and the order of its fields are therefore part
-of the stored format, and the names of both are part of the API. An older peer cannot decode a new reason, so after a
-release `make pages` asks for a new format version.
+of the stored format. The names of classes and fields are also part of the API. An older release cannot decode a new
+reason, so adding one after a release requires a new format version (`make pages` checks this).
 """

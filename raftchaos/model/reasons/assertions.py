@@ -2,7 +2,8 @@
 
 The classes are grouped by the document field that declares the assertion. An *answer* is the result of one check by a
 probe, and a probe *holds* while its answers are good. A *load* is traffic that raftchaos generates. A *ledger* is the
-write audit of a load, which checks that confirmed writes can still be read after the faults.
+write audit of a load, which checks that confirmed writes can still be read after the faults. Each sending node records
+its writes in a *write log*, and later compares that log with the service's data store.
 """
 
 from __future__ import annotations
@@ -216,8 +217,9 @@ class DefectiveWrites(BaseReason, frozen=True):
     number_ranges: tuple[tuple[int, int], ...]
     """The first few ranges of the writes' sequence numbers. Each range includes both ends."""
     first_sent_ms: int
-    """Relative to the beginning of the first fault, like `last_sent_ms`."""
+    """The time at which the first of these writes was sent, relative to the start of the first fault."""
     last_sent_ms: int
+    """The time at which the last of these writes was sent, relative to the start of the first fault."""
 
 
 class WritesVerified(BaseReason, frozen=True):

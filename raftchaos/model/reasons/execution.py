@@ -1,7 +1,8 @@
 """Reasons that state how the steps of a task went, and who or what ended the task.
 
-A *run* is one step on one node. A field called `run_reason` says why a run ended: a keyword such as `nodeFailed`, or an
-error message from the node.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *one-shot* fault, such as killing a
+process, is over at once. A *hook* is a call to an external system at the start or end of a task. A field called
+`run_reason` says why a run ended: a keyword such as `nodeFailed`, or an error message from the node.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ class StepFailed(BaseReason, frozen=True):
 
     step: str
     node: str
-    """Empty if no node took the run."""
+    """The name of the node, or an empty string if no node took the run."""
     outcome: StepOutcome
     run_reason: str
     may_have_happened: bool = False
-    """Whether its one-shot fault may have been injected nevertheless."""
+    """Whether the step's one-shot fault may have been injected nevertheless."""
 
 
 class FaultNotReverted(BaseReason, frozen=True):
@@ -83,6 +84,7 @@ class StepIncomplete(BaseReason, frozen=True):
     step: str
     node: str
     failed: bool
+    """True if the step failed, and False if it was skipped."""
     run_reason: str
 
 
@@ -162,7 +164,7 @@ class CancelRequested(BaseReason, frozen=True):
 
 
 class HaltRequested(BaseReason, frozen=True):
-    """A caller halted the cluster."""
+    """A caller halted the cluster, which is an emergency stop of all experiments."""
 
     message: str = ""
 
@@ -199,10 +201,12 @@ EarlyEnd = (
 
 
 class RolloutPosition(BaseReason, frozen=True):
-    """The stage that a rollout had reached."""
+    """The stage that a rollout had reached. A rollout extends an experiment to more nodes in each stage."""
 
     stage: int
+    """The number of the stage."""
     stages: int
+    """The total number of stages."""
     nodes: int
 
 

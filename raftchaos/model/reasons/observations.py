@@ -1,6 +1,8 @@
 """Reasons that state what one probe, proxy or load showed during a period of time.
 
-An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation.
+An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. A *traffic probe*
+counts the requests of real clients instead of sending its own. A *load* is traffic that raftchaos generates, and its
+*write audit* checks that confirmed writes can still be read.
 """
 
 from __future__ import annotations

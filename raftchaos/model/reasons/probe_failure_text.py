@@ -42,19 +42,19 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.ResponseTimeout():
             return f"no response within {failure.timeout_seconds:g} s"
         case probe_failures.ConnectRefused():
-            return "cannot connect to it: Connection refused"
+            return "cannot connect: Connection refused"
         case probe_failures.HostNotFound():
-            return "cannot connect to it: the host name cannot be resolved"
+            return "cannot connect: the host name cannot be resolved"
         case probe_failures.ConnectFailed():
-            return f"cannot connect to it: {failure.error}"
+            return f"cannot connect: {failure.error}"
         case probe_failures.ClosedAfterAccept():
-            return "cannot connect to it: the server accepts connections and closes them at once"
+            return "cannot connect: the server accepts connections and closes them at once"
         case probe_failures.TlsHandshakeFailed():
-            return f"its certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
+            return f"the server's certificate is not trusted, or TLS failed: {failure.verify_error or 'not TLS'}"
         case probe_failures.TunnelRejected():
             return f"the intermediate proxy returned status {failure.status}"
         case probe_failures.InvalidHttpResponse():
-            return "its response is not HTTP, or its headers are too long"
+            return "the response is not HTTP, or its headers are too long"
         case probe_failures.ClosedWithoutResponse():
             return "the connection was closed without a response"
         case probe_failures.ConnectionBroken():
@@ -156,7 +156,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.AlertFlapping():
             return (
                 f"the alert {failure.name}{_label_suffix(failure.labels)} was pending {failure.times_pending} times: "
-                "its `for` may hide a service that flaps"
+                "the rule's `for` duration may hide a flapping service"
             )
         case probe_failures.AlertExpired():
             return "the alert expired in Alertmanager without being resolved: Prometheus may be down"
@@ -167,11 +167,11 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.StoreRequestFailed():
             return failure.error or "the store returned an error"
         case probe_failures.StoreTlsFailed():
-            return f"TLS failed, see caFile and verify: {failure.verify_error or 'the store does not support TLS'}"
+            return f"TLS failed (check caFile and verify): {failure.verify_error or 'the store does not support TLS'}"
         case probe_failures.SenderOverloaded():
             return "this machine was too busy to send the requests in time"
         case probe_failures.SenderWithoutLease():
-            return "this node has no lease"
+            return "this node has no lease (permission from the leader to continue)"
         case probe_failures.NothingToVerify():
             return f"no write was confirmed: {_describe(failure.cause) if failure.cause else 'none was sent'}"
         case probe_failures.ReadBackFailed():

@@ -45,22 +45,23 @@ class FailureBudgetSpent(BaseReason, frozen=True):
     """The number of failed requests has reached the experiment's limit."""
 
     failed_requests: int | None = None
-    """None if the search runs its sets as steps."""
+    """The number of failed requests, or None if the search applied each set to all requests as a separate step."""
 
 
 class SearchOutOfTime(BaseReason, frozen=True):
     """The deadline ended the search."""
 
     missing_seconds: float = 0
-    """An estimate of the additional time needed, or 0 if there is none."""
+    """An estimate of the additional time needed, or 0 if there is no estimate."""
     samples_customers: bool = True
-    """Whether a larger share of the customers would speed the search up."""
+    """Whether only a share of the requests takes part, so that raising the share would speed the search up."""
 
 
 class SetInDoubt(BaseReason, frozen=True):
     """The results prove neither that a set holds nor that it breaks the service."""
 
     doubt: UndecidedReason
+    """The reason why the set is undecided."""
 
 
 class SetRunEnded(BaseReason, frozen=True):
@@ -94,9 +95,11 @@ class ProxiesNotReached(BaseReason, frozen=True):
 
     proxies: NameSample
     passing: HeaderPropagation
+    """What happened to the header on its way to these proxies."""
     header: str
     entry: str
     arrives_nowhere: bool
+    """Whether the header reached no proxy at all."""
 
 
 class SetsUndecided(BaseReason, frozen=True):
@@ -152,6 +155,7 @@ class WeakSpotsFound(BaseReason, frozen=True):
     count: int
     seconds: float
     smallest: tuple[str, ...]
+    """The names of the faults in the smallest weak spot."""
 
 
 class MoreWeakSpotsPossible(BaseReason, frozen=True):
@@ -169,7 +173,7 @@ class NoWeakSpotFound(BaseReason, frozen=True):
 
 
 class AllSetsHeld(BaseReason, frozen=True):
-    """The search found no new weak spot, and every set that a request could meet held."""
+    """The search found no new weak spot. The service tolerated every set that could affect a request."""
 
     seconds: float
     has_known_weak_spots: bool

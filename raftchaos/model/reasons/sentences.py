@@ -3,6 +3,10 @@
 Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The replicated
 state machine calls these functions to describe its events, so they must not raise for any value that the types allow.
 The parameter `plain` is explained at `describe`.
+
+A *reason* is a record with the facts behind the verdict of a task (an accepted experiment). A *run* is one step of a
+task on one node. A *search* looks for *weak spots*, minimal sets of faults that break a service. Its *entry* is the
+proxy in front of the service.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ _NODE_ABSENCE_TEMPLATES: Final[dict[str, str]] = {
 _PULSE_WINDOWS: Final = {
     None: "",
     steady_state.PulseWindow.BETWEEN_PULSES: "and between the pulses, ",
-    steady_state.PulseWindow.WITHIN_PULSES: "during the pulses of one of them, ",
+    steady_state.PulseWindow.WITHIN_PULSES: "during the pulses of one of these faults, ",
 }
 _STEP_OUTCOMES: Final = {"failed": "failed", "lost": "was lost", "notRun": "not run"}
 _RESOURCES: Final = {
@@ -54,22 +58,22 @@ _HEADER_PROBLEMS: Final = {
         "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged"
     ),
     HeaderPropagation.SOMETIMES: (
-        "only some requests bring the header {header} to {proxies}: check retries and thread pools"
+        "only some requests carry the header {header} to {proxies}: check retries and thread pools"
     ),
     HeaderPropagation.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
-    HeaderPropagation.UNUSED: "no request used {proxies}: send requests that do, or shorten `proxies`",
+    HeaderPropagation.UNUSED: "no request used {proxies}: send requests that use every proxy, or shorten `proxies`",
 }
 _UNDECIDED_CAUSES: Final = {
     UndecidedReason.NO_EFFECT: (
         "a fault had no effect on most requests: choose a fault that suits the proxy, or limit it with `proxies`"
     ),
     UndecidedReason.ERROR_TEXT: (
-        "responses look like errors, by their text, status or redirect: name their text in `errorTexts`"
+        "the text, status or redirect of some responses suggests an error: add the error text to `errorTexts`"
     ),
     UndecidedReason.FAILS_SOMETIMES: (
         "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`"
     ),
-    UndecidedReason.RARE: "too few requests met these faults: send more, or raise `customersPercent`",
+    UndecidedReason.RARE: "too few requests reached these faults: send more requests, or raise `customersPercent`",
 }
 
 
@@ -128,13 +132,13 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.NoAnswerInTime(probe):
             return f"{_quoted(probe)} got no response in time"
         case observations.NoGoodAnswer(errors):
-            return f"{_errors(errors)}; a longer step would show whether that lasts"
+            return f"{_errors(errors)}; a longer step would show whether the failures last"
         case observations.SeenTooBriefly(probe, healthy_ms, total_ms):
             return f"{_quoted(probe)} was observed healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
         case observations.AnswersMissing(probe, gap_ms):
             if reason.errors is None:
                 return f"the results of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
-            return f"{_errors(reason.errors)}, and others are missing for {_seconds(gap_ms)}"
+            return f"{_errors(reason.errors)}, and results are missing for {_seconds(gap_ms)}"
         case observations.TooFewGoodAnswers(probe, count):
             checks = f"only {_count(count, 'check')}" if count else "no checks"
             return f"{_quoted(probe)} has passed {checks} in a row so far"
@@ -145,13 +149,13 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.LatestRequestsFailed(probe):
             return f"the latest requests to {_quoted(probe)} failed"
         case observations.NoNodeCanProbe(probe):
-            return f"{_quoted(probe)}: no active node can run it"
+            return f"{_quoted(probe)}: no active node can run this probe"
         case observations.ProbeCouldNotRun(probe, node, attempts, last_failure):
             repeats = f", {attempts} times in a row" if attempts > 1 else ""
             cause = describe_failure(last_failure) if last_failure else "the probe could not run"
             return f"{_quoted(probe)} on {node}: {cause}{repeats}"
         case observations.ProbeNotReported():
-            return f"{_quoted(reason.probe)}: {reason.node} has not reported it for {reason.seconds:.0f} s"
+            return f"{_quoted(reason.probe)}: {reason.node} has not reported a result for {reason.seconds:.0f} s"
         case observations.NoTrafficToObserve():
             source = "was sent" if reason.from_load else "came through the proxies"
             return f"{_quoted(reason.probe)}: no request {source} for {reason.seconds:.0f} s"
@@ -253,11 +257,11 @@ def _confounder(reason: steady_state.Confounder) -> str:
                 effects.append(f"pods were not ready for {not_ready_ms / 1000:.0f} s")
             if restarts:
                 effects.append(f"containers restarted {_count(restarts, 'time')}")
-            cause = "the fault hit the kubelet's probes as well, which cannot be distinguished over TLS"
+            cause = "the fault also hit the kubelet's probes, because the proxy cannot recognize probes that use TLS"
             return f"{', and '.join(effects)}: {cause}"
         case steady_state.OtherTasksActive(tasks):
             quoted_tasks = NameSample(tuple(map(_quoted, tasks.first)), tasks.total)
-            return f"faults of {_names(quoted_tasks)} were active then, or just before"
+            return f"faults of {_names(quoted_tasks)} were active at that time or just before"
         case _:
             assert_never(reason)
 
@@ -284,13 +288,18 @@ def _fault_summary(reason: steady_state.FaultSummary) -> str:
 def _recovery(reason: steady_state.RecoveryFinding) -> str:
     match reason:
         case steady_state.NotRecovered(limit_seconds, observation):
-            return f"it had not recovered {limit_seconds:g} s after the last fault: {_observation(observation)}"
+            return (
+                f"the service had not recovered {limit_seconds:g} s after the last fault: {_observation(observation)}"
+            )
         case steady_state.RecoveryUnknown(limit_seconds, observation):
             return f"{limit_seconds:g} s after the last fault: {_observation(observation)}"
         case steady_state.RecoveredLate(after_ms, limit_seconds):
-            return f"it recovered only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
+            return (
+                f"the service recovered only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
+            )
         case steady_state.FirstSeenHealthyLate(after_ms, limit_seconds):
-            return f"first seen healthy only {after_ms / 1000:.1f} s after the last fault, expected {limit_seconds:g} s"
+            delay = f"{after_ms / 1000:.1f} s after the last fault"
+            return f"the service was first seen healthy only {delay}, expected {limit_seconds:g} s"
         case steady_state.AfterOneShotFault(step, observation, overlaps_later_step):
             caveat = "; the cause may also be a step that ended later" if overlaps_later_step else ""
             return f"after the step {_quoted(step)}, {_observation(observation)}{caveat}"
@@ -324,7 +333,7 @@ def _clients(reason: steady_state.ClientSummary) -> str:
         case steady_state.ClientRequestCount(total=0):
             return "no requests arrived"
         case steady_state.ClientRequestCount(total=1, failed=0):
-            return "the only request did not fail"
+            return "the only request succeeded"
         case steady_state.ClientRequestCount(total, failed):
             share = _percent(failed / total) if failed else "none"
             return f"{share} of {_grouped(total)} requests failed"
@@ -344,7 +353,8 @@ def _assertion(reason: assertions.AssertionReason) -> str:
         return f"could not verify the writes of {_quoted(reason.load)}: {_write_audit_gap(reason)}"
     match reason:
         case assertions.UnexplainedAnomalies(count, limit, example, example_node):
-            text = f"{count or 'no'} {'anomaly' if count <= 1 else 'anomalies'} that no fault explains"
+            noun = "anomaly" if count <= 1 else "anomalies"
+            text = f"{count or 'no'} {noun} that no fault explains"
             if example:
                 text += f": {describe_failure(example)} on {example_node}"
             if count > limit:
@@ -474,7 +484,7 @@ def _execution(reason: execution.ExecutionReason, plain: bool) -> str:
         case execution.RolloutPosition(stage, stages, nodes):
             return f"in stage {stage} of {stages} ({_count(nodes, 'node')})"
         case execution.ContinuedWithoutNodes():
-            return f"it continued without {_names(reason.nodes)} (continueOnFailure)"
+            return f"the task continued without {_names(reason.nodes)} (continueOnFailure)"
         case execution.BreakingPoint():
             return f"{reason.step}: {_breaking_point(reason)}"
         case _:
@@ -529,9 +539,9 @@ def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnre
 def _early_end(reason: execution.EarlyEnd) -> str:
     match reason:
         case execution.DeadlinePassed(deadline_seconds):
-            return f"it did not end within {deadline_seconds:g} s"
+            return f"the task did not end within {deadline_seconds:g} s"
         case execution.HealthNeverEstablished(obstacle):
-            return f"it did not start because it is not yet known whether the service is healthy ({describe(obstacle)})"
+            return f"the task did not start because the service is not yet known to be healthy ({describe(obstacle)})"
         case execution.NeverApproved():
             return "it was not approved"
         case execution.RunUnfinished(run, status, run_reason):
@@ -576,7 +586,7 @@ def _search_result(reason: search.SearchResult, plain: bool) -> str:  # noqa: C9
             separator = ", such as" if count > 1 else ":"
             return f"{_count(count, 'weak spot')} in {_duration(seconds)}{separator} {' + '.join(smallest)}"
         case search.MoreWeakSpotsPossible(gaps):
-            return f"there may be more, as {_clauses(gaps, plain)}"
+            return f"there may be more, because {_clauses(gaps, plain)}"
         case search.NoWeakSpotFound(gaps=gaps):
             return f"{_no_weak_spot(reason)}, but {_clauses(gaps, plain)}" if gaps else _no_weak_spot(reason)
         case search.AllSetsHeld():

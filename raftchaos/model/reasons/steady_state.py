@@ -1,7 +1,8 @@
 """Reasons that state how a service behaved under faults and after them.
 
 An *exposure* describes the faults that were active. A *breach* is a violation of a probe's objective. A *confounder* is
-an event other than the intended faults that could explain a breach.
+an event other than the intended faults that could explain a breach. A *one-shot* fault, such as killing a process, has
+no duration. A *pulsing* fault is switched on and off repeatedly.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class NodeAbsent(BaseReason, frozen=True):
 
     node: str
     run_reason: str
-    """The reason with which the node's runs ended, such as `nodeFailed`."""
+    """The reason why the node's part in the experiment ended, such as `nodeFailed`."""
     after_ms: int | None
     """The time since the fault began, or None if no fault had begun."""
 
@@ -124,6 +125,7 @@ class FaultsSurvived(BaseReason, frozen=True):
     is_traffic: bool
     total: int
     wrong: int
+    """The number of requests or checks that failed."""
     longest_outage_ms: int
     tolerated_outage_seconds: float
 
@@ -204,6 +206,7 @@ class ErrorsOutsideFaults(BaseReason, frozen=True):
     probe: str
     total: int
     wrong: int
+    """The number of requests or checks that failed."""
     longest_outage_ms: int
 
 
@@ -253,6 +256,7 @@ class Confounded(BaseReason, frozen=True):
 
     finding: DuringFaults | RecoveryFinding | ClientSummary
     interference: Confounder
+    """The confounder."""
 
 
 SteadyStateReason = (

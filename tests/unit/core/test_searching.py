@@ -72,7 +72,7 @@ def spot(*faults: int) -> WeakSpot:
 def test_the_nodes_take_part_that_have_a_proxy_and_one_that_nobody_has_is_refused() -> None:
     shop = SearchCluster()
     refused = shop.submit("u", search_experiment({"proxies": ["stock", "male"]}))
-    assert refused["error"] == "no target of the search has the proxy male (they have: mail, other, shop, stock)"
+    assert refused["error"] == "no target node of the search has the proxy male (they have: mail, other, shop, stock)"
     assert "would inject faults on 2 nodes" in shop.submit("v", search_experiment(maxNodes=1))["error"]
     assert shop.begin().active() == ["n1", "n2"]
     assert shop.state.tasks["t"].seed != replace(shop.state.tasks["t"], id="u").seed

@@ -119,7 +119,7 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({"known": [["stock.down", "stock.slow"]]}, {}, "explore.known[0]", "at most one fault per proxy"),
         ({"known": ["stock.down"]}, {}, "explore.known[0]", "[[a.down], [b.down]] are two"),
         ({}, {"safety": {"deadlineSeconds": 5}}, "safety.deadlineSeconds", "at least 20"),
-        ({"identity": "none", "lookOnly": True}, {}, "explore.lookOnly", "a header"),
+        ({"identity": "none", "lookOnly": True}, {}, "explore.lookOnly", "an `identity` header"),
         ({"identity": "none", "errorTexts": ["oops"]}, {}, "explore.errorTexts", "expect.body"),
         ({"identity": "none"}, {"safety": {"customersPercent": 5}}, "safety.customersPercent", "100"),
         ({"identity": "none", "durationSeconds": 9}, {}, "explore.durationSeconds", "at least 10"),

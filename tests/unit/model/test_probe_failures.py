@@ -15,20 +15,20 @@ from raftchaos.records.record import from_plain, pack, to_plain, unpack
 
 SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.ResponseTimeout(0.5), "no response within 0.5 s"),
-    (probe_failures.ConnectRefused(), "cannot connect to it: Connection refused"),
-    (probe_failures.HostNotFound(), "cannot connect to it: the host name cannot be resolved"),
-    (probe_failures.ConnectFailed("No route to host"), "cannot connect to it: No route to host"),
+    (probe_failures.ConnectRefused(), "cannot connect: Connection refused"),
+    (probe_failures.HostNotFound(), "cannot connect: the host name cannot be resolved"),
+    (probe_failures.ConnectFailed("No route to host"), "cannot connect: No route to host"),
     (
         probe_failures.ClosedAfterAccept(),
-        "cannot connect to it: the server accepts connections and closes them at once",
+        "cannot connect: the server accepts connections and closes them at once",
     ),
-    (probe_failures.TlsHandshakeFailed(), "its certificate is not trusted, or TLS failed: not TLS"),
+    (probe_failures.TlsHandshakeFailed(), "the server's certificate is not trusted, or TLS failed: not TLS"),
     (
         probe_failures.TlsHandshakeFailed("self-signed certificate"),
-        "its certificate is not trusted, or TLS failed: self-signed certificate",
+        "the server's certificate is not trusted, or TLS failed: self-signed certificate",
     ),
     (probe_failures.TunnelRejected(407), "the intermediate proxy returned status 407"),
-    (probe_failures.InvalidHttpResponse(), "its response is not HTTP, or its headers are too long"),
+    (probe_failures.InvalidHttpResponse(), "the response is not HTTP, or its headers are too long"),
     (probe_failures.ClosedWithoutResponse(), "the connection was closed without a response"),
     (probe_failures.ConnectionBroken("ClientPayloadError"), "the connection failed (ClientPayloadError)"),
     (probe_failures.SlowResponse(250.4, 100), "the response took 250 ms, expected less than 100 ms"),
@@ -134,7 +134,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.MonitoringUnreachable(probe_failures.ConnectRefused()),
-        "the monitoring system is unreachable: cannot connect to it: Connection refused",
+        "the monitoring system is unreachable: cannot connect: Connection refused",
     ),
     (
         probe_failures.MonitoringResponseTooLarge(1024),
@@ -168,16 +168,16 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.AlertFlapping("Errors", "", 3),
-        "the alert Errors was pending 3 times: its `for` may hide a service that flaps",
+        "the alert Errors was pending 3 times: the rule's `for` duration may hide a flapping service",
     ),
     (probe_failures.AlertExpired(), "the alert expired in Alertmanager without being resolved: Prometheus may be down"),
     (probe_failures.ErrorStatus(503), "status 503"),
     (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
     (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
     (probe_failures.StoreRequestFailed(""), "the store returned an error"),
-    (probe_failures.StoreTlsFailed(), "TLS failed, see caFile and verify: the store does not support TLS"),
+    (probe_failures.StoreTlsFailed(), "TLS failed (check caFile and verify): the store does not support TLS"),
     (probe_failures.SenderOverloaded(), "this machine was too busy to send the requests in time"),
-    (probe_failures.SenderWithoutLease(), "this node has no lease"),
+    (probe_failures.SenderWithoutLease(), "this node has no lease (permission from the leader to continue)"),
     (probe_failures.NothingToVerify(None), "no write was confirmed: none was sent"),
     (probe_failures.NothingToVerify(probe_failures.ErrorStatus(503)), "no write was confirmed: status 503"),
     (

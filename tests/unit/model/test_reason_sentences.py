@@ -58,21 +58,21 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (SILENT, SILENT_TEXT),
     (
         observations.NoGoodAnswer(observations.WrongAnswers("shop", 4, 4)),
-        "4 of 4 checks of 'shop' failed; a longer step would show whether that lasts",
+        "4 of 4 checks of 'shop' failed; a longer step would show whether the failures last",
     ),
     (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was observed healthy for only 2.4 s of 20 s"),
     (observations.AnswersMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
     (
         observations.AnswersMissing("shop", 5000, WRONG),
-        f"7 of 20 checks of 'shop' failed ({FAILURE}), and others are missing for 5 s",
+        f"7 of 20 checks of 'shop' failed ({FAILURE}), and results are missing for 5 s",
     ),
     (observations.TooFewGoodAnswers("shop", 2), "'shop' has passed only 2 checks in a row so far"),
     (observations.NotProbedYet("sh\nop"), "'sh?op' has not run yet"),
     (observations.RequestsHanging("shop", 4), "no request to 'shop' got a response for 4 s"),
     (observations.LatestRequestsFailed("shop"), "the latest requests to 'shop' failed"),
-    (observations.NoNodeCanProbe("shop"), "'shop': no active node can run it"),
+    (observations.NoNodeCanProbe("shop"), "'shop': no active node can run this probe"),
     (observations.ProbeCouldNotRun("shop", "n2", 3, STATUS_503), f"'shop' on n2: {FAILURE}, 3 times in a row"),
-    (observations.ProbeNotReported("shop", "n2", 9.2), "'shop': n2 has not reported it for 9 s"),
+    (observations.ProbeNotReported("shop", "n2", 9.2), "'shop': n2 has not reported a result for 9 s"),
     (
         observations.NoTrafficToObserve("shop", 60, from_load=False),
         "'shop': no request came through the proxies for 60 s",
@@ -87,12 +87,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (steady_state.NodeUnhealthy("n1", "its event loop is late", None), "n1 was not healthy (its event loop is late)"),
     (
         steady_state.KubeletProbesHit(24_400, 2),
-        "pods were not ready for 24 s, and containers restarted 2 times: the fault hit the kubelet's probes as "
-        "well, which cannot be distinguished over TLS",
+        "pods were not ready for 24 s, and containers restarted 2 times: the fault also hit the kubelet's probes, "
+        "because the proxy cannot recognize probes that use TLS",
     ),
     (
         steady_state.OtherTasksActive(NameSample.from_names(["other"])),
-        "faults of 'other' were active then, or just before",
+        "faults of 'other' were active at that time or just before",
     ),
     (
         steady_state.DuringFaults(
@@ -127,12 +127,12 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         "while a, b were slowed for 1 s, the service was not checked",
     ),
-    (steady_state.NotRecovered(60, SILENT), f"it had not recovered 60 s after the last fault: {SILENT_TEXT}"),
+    (steady_state.NotRecovered(60, SILENT), f"the service had not recovered 60 s after the last fault: {SILENT_TEXT}"),
     (steady_state.RecoveryUnknown(60, SILENT), f"60 s after the last fault: {SILENT_TEXT}"),
-    (steady_state.RecoveredLate(12_340, 10), "it recovered only 12.3 s after the last fault, expected 10 s"),
+    (steady_state.RecoveredLate(12_340, 10), "the service recovered only 12.3 s after the last fault, expected 10 s"),
     (
         steady_state.FirstSeenHealthyLate(12_340, 10),
-        "first seen healthy only 12.3 s after the last fault, expected 10 s",
+        "the service was first seen healthy only 12.3 s after the last fault, expected 10 s",
     ),
     (
         steady_state.AfterOneShotFault("kill", SILENT, overlaps_later_step=True),
@@ -156,7 +156,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (steady_state.ClientsUnanswered(9, 10), "in 9 of 10 s no request got a response"),
     (steady_state.ClientsAllFailed(58, 60), "in 58 of 60 s every request failed"),
     (steady_state.ClientRequestCount(0, 0), "no requests arrived"),
-    (steady_state.ClientRequestCount(1, 0), "the only request did not fail"),
+    (steady_state.ClientRequestCount(1, 0), "the only request succeeded"),
     (steady_state.ClientRequestCount(1200, 0), "none of 1 200 requests failed"),
     (
         steady_state.Confounded(
@@ -265,10 +265,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "on n1",
     ),
     (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
-    (execution.DeadlinePassed(60), "it did not end within 60 s"),
+    (execution.DeadlinePassed(60), "the task did not end within 60 s"),
     (
         execution.HealthNeverEstablished(SILENT),
-        f"it did not start because it is not yet known whether the service is healthy ({SILENT_TEXT})",
+        f"the task did not start because the service is not yet known to be healthy ({SILENT_TEXT})",
     ),
     (execution.NeverApproved(), "it was not approved"),
     (execution.RunUnfinished("t/1/0/n1/1", "planned", "limit"), "t/1/0/n1/1 was planned (limit)"),
@@ -279,7 +279,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.ReplacedBySchedule(), "replaced"),
     (execution.RestoredFromBackup(), "halted: the cluster was restored from a backup"),
     (execution.RolloutPosition(2, 3, 2), "in stage 2 of 3 (2 nodes)"),
-    (execution.ContinuedWithoutNodes(NODES), "it continued without n1, n2 and 1 more (continueOnFailure)"),
+    (execution.ContinuedWithoutNodes(NODES), "the task continued without n1, n2 and 1 more (continueOnFailure)"),
     (execution.BreakingPoint("slow", "latencyMs", survives=60, breaks=70), "slow: survives latencyMs 60, breaks at 70"),
     (execution.BreakingPoint("slow", "latencyMs", survives=140), "slow: survives latencyMs up to 140"),
     (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
@@ -295,7 +295,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         search.SetInDoubt(UndecidedReason.RARE),
-        "too few requests met these faults: send more, or raise `customersPercent`",
+        "too few requests reached these faults: send more requests, or raise `customersPercent`",
     ),
     (search.SetRunEnded("paused"), "paused"),
     (search.BrokenSetHadIdleFault(), "the service broke, and one of these faults had touched nothing"),
@@ -334,7 +334,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (search.WeakSpotsFound(1, 30, ("a", "b")), "1 weak spot in 30 s: a + b"),
     (search.WeakSpotsFound(2, 180, ("a",)), "2 weak spots in 3 min, such as a"),
-    (search.MoreWeakSpotsPossible((NO_FAULT,)), f"there may be more, as {NO_FAULT_TEXT}"),
+    (search.MoreWeakSpotsPossible((NO_FAULT,)), f"there may be more, because {NO_FAULT_TEXT}"),
     (search.NoWeakSpotFound(30, True, (NO_FAULT,)), f"no new weak spot in 30 s, but {NO_FAULT_TEXT}"),
     (
         search.AllSetsHeld(30, False, 6, 9, "faults", 1, 2),

@@ -129,7 +129,7 @@ async def test_the_way_leads_through_the_proxy_of_the_environment(
         await webhook(tmp_path, "http://127.0.0.1:1/hook").send(VERDICT)
         assert receiver.got[0][0]["Host"] == "127.0.0.1:1"
         monkeypatch.setenv("no_proxy", "127.0.0.1")
-        assert "cannot connect to it" in await failure(webhook(tmp_path, "http://127.0.0.1:1/hook"))
+        assert "cannot connect:" in await failure(webhook(tmp_path, "http://127.0.0.1:1/hook"))
 
 
 async def test_a_receiver_may_want_to_hear_of_failures_only(tmp_path: Path) -> None:
@@ -172,7 +172,7 @@ async def test_one_that_hangs_is_given_up_in_time(tmp_path: Path, monkeypatch: p
 
 
 async def test_one_that_is_not_there_is_told_in_words(tmp_path: Path) -> None:
-    assert "cannot connect to it" in await failure(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
+    assert "cannot connect:" in await failure(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
     assert "resolved" in await failure(webhook(tmp_path, "https://nowhere.invalid/hook"))
 
 
@@ -186,7 +186,7 @@ async def test_a_machine_without_room_for_another_thread_tries_again(
         notifier = webhook(tmp_path, receiver.url.replace("127.0.0.1", "localhost"))
         with monkeypatch.context() as patched:
             patched.setattr(threads, "start_new_thread", full)
-            assert "cannot connect to it" in await failure(notifier)
+            assert "cannot connect:" in await failure(notifier)
         await notifier.send(VERDICT)
 
 
