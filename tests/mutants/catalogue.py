@@ -817,7 +817,7 @@ MUTANTS = (
     Mutant(
         "no fault begins before the start hooks succeed",
         "core.planning.hooks:gate_on_hooks",
-        "failure_by_called_hook",
+        "all_hooks_called",
         "unit/core/test_hooks.py",
         "True",
     ),
