@@ -1,11 +1,12 @@
-"""The reconciliation loop that makes the runs on this node match the replicated state.
+"""The agent: the reconciliation loop that makes the runs on this node match the replicated state.
+
+A *run* is one step of a task on one node. The node requests a run, and the cluster *grants* (permits) it. The run's
+faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
+identifies one uninterrupted lease. A *halt* is an emergency stop, and an *incarnation* is one start of the peer.
 
 In each iteration, `raftchaos.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
 the cluster, injects and reverts their faults through the executor, and reports their progress. Injecting and reverting
 never wait for a report.
-
-A *run* is one step of a task on one node. Its faults may be active only while the node holds a *lease* from the leader,
-and an *epoch* identifies one uninterrupted lease. An *incarnation* is one start of the peer.
 """
 
 from __future__ import annotations
@@ -56,8 +57,8 @@ class Agent:
         self._grant_epochs: dict[RunId, int] = {}
         self._offered_at: dict[RunId, float] = {}
         self._retry_start_at: dict[RunId, float] = {}
-        self._replayed = False
-        self._stopping = False
+        self._is_log_replayed = False
+        self._is_stopping = False
         self._wakeup = asyncio.Event()
         self._all_reverted = asyncio.Event()  # Set during shutdown, once no fault is active.
         self._all_reported = asyncio.Event()  # Set during shutdown, once the cluster knows how all runs ended.
@@ -102,11 +103,12 @@ class Agent:
     def previous_runs_reported(self) -> bool:
         """Whether the cluster knows how all runs of this peer's earlier incarnations ended.
 
-        The peer must not register before then, because registering would end those runs without their results.
+        The peer must not enter itself in the node registry before then. Doing so would end those runs without their
+        results.
         """
         if not self._executor.reverted_runs() and not self._executor.unfinished_runs():
             return True  # No earlier incarnation started a run.
-        return self._replayed and not any(
+        return self._is_log_replayed and not any(
             run.node == self._peer.name and run.live and run.incarnation < self._peer.incarnation
             for run in self._peer.state.runs.values()
         )
@@ -128,12 +130,12 @@ class Agent:
     async def stop(self, timeout: float = limits.REVERT_BUDGET + limits.REVERT_SLACK) -> bool:
         """Revert all faults, start no new ones, and report to the cluster if there is a quorum.
 
-        `run` must keep running meanwhile.
+        The coroutine `Agent.run` must keep running until this method returns.
 
         Returns:
             False if a fault is still active after `timeout` seconds. The reaper, a watchdog process, then reverts it.
         """
-        self._stopping = True
+        self._is_stopping = True
         self.wake()
         try:
             async with asyncio.timeout(timeout):
@@ -159,7 +161,7 @@ class Agent:
     # ---- One iteration
 
     def _reconcile(self) -> None:
-        self._replayed = self._replayed or self._peer.log.status().ready
+        self._is_log_replayed = self._is_log_replayed or self._peer.log.status().ready
         view = self._build_view()
         decision = reconcile.reconcile(view)
         self._grant_epochs = decision.grant_epochs
@@ -169,7 +171,7 @@ class Agent:
         self._reporter.keep_only({*view.state.runs, *self._runs})
         self._throttle.keep_only(set(view.state.runs))
         self._retry_start_at = {run: due for run, due in self._retry_start_at.items() if run in self._grant_epochs}
-        if self._stopping and not any(local.may_be_active for local in self._runs.values()):
+        if self._is_stopping and not any(local.may_be_active for local in self._runs.values()):
             self._all_reverted.set()
             if not self._runs:
                 self._all_reported.set()
@@ -179,21 +181,21 @@ class Agent:
         return reconcile.View(
             node=self._peer.name,
             incarnation=self._peer.incarnation,
-            registered=self._peer.node,
+            registry_entry=self._peer.node,
             state=self._peer.state,
             now=now,
             lease_epoch=self._lease.epoch,
             lease_seconds_left=self._lease.end - now if self._lease.is_valid(now) else 0.0,
-            log_replayed=self._replayed,
+            log_replayed=self._is_log_replayed,
             earlier_faults_reverted=self._executor.has_reverted_leftovers,
             executor_ready=self._executor.ready,
             halted=self._halts.halted,
-            stopping=self._stopping,
+            stopping=self._is_stopping,
             local_runs=self._runs,
-            reverted=self._executor.reverted_runs(),
+            reverted_runs=self._executor.reverted_runs(),
             one_shot_injected=self._executor.one_shot_outcomes(),
-            ended_early=self._executor.early_end_reasons(),
-            unfinished=self._executor.unfinished_runs(),
+            early_end_reasons=self._executor.early_end_reasons(),
+            unfinished_runs=self._executor.unfinished_runs(),
             grant_epochs=self._grant_epochs,
             offered_at=self._offered_at,
         )
@@ -201,12 +203,12 @@ class Agent:
     @property
     def _is_idle(self) -> bool:
         """Whether there are no runs here or in the cluster, so that only a log entry can bring new work."""
-        return self._replayed and not (self._runs or self._peer.state.runs)
+        return self._is_log_replayed and not (self._runs or self._peer.state.runs)
 
     def _seconds_until_next_tick(self) -> float | None:
-        """Return the time until the next deadline, or None if idle.
+        """Return the seconds until the next deadline, or None if the agent is idle.
 
-        The time is capped because timers stop during system suspend.
+        The result is at most `_TICK_SECONDS`, because asyncio's timers do not advance while the system is suspended.
         """
         if self._is_idle:
             return None
@@ -287,15 +289,16 @@ class Agent:
     ) -> tuple[RunStatus, str]:
         """Return the final status and reason of a run whose injection failed.
 
-        The run counts as interrupted if it was no longer wanted, and as failed otherwise. A one-shot run always counts
-        as failed: it may have taken effect, and an interrupted run could be attempted again.
+        The run counts as interrupted after a halt, a shutdown or a cancellation, and as failed otherwise. A one-shot
+        run, whose faults act only once, always counts as failed. Its faults may have taken effect, so it must not be
+        retried as an interrupted run could be.
         """
         desired = self._peer.state.runs.get(local.id)
         if one_shot:
             return RunStatus.FAILED, str(error)
         if self._halts.halted or self._peer.state.halted:
             return RunStatus.INTERRUPTED, str(InterruptReason.HALT)
-        if self._stopping:
+        if self._is_stopping:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
         if desired is not None and desired.status is RunStatus.REVERTING:
             return RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL)
@@ -304,11 +307,11 @@ class Agent:
     def _authorize_injection(self, local: LocalRun) -> float:
         """Return the end of the lease if the injection may begin or be repeated, and raise `Refused` otherwise.
 
-        The executor calls this while it holds the undo journal's lock.
+        The executor calls this while it holds the lock of the undo journal, the file that records how to revert faults.
         """
         now = self._peer.clock.boot()
         desired = self._peer.state.runs.get(local.id)
-        if self._stopping or self._halts.halted or self._peer.state.halted:
+        if self._is_stopping or self._halts.halted or self._peer.state.halted:
             raise Refused("halted")
         is_first_injection = local.phase is LocalRunPhase.STARTING
         allowed_statuses = (RunStatus.GRANTED,) if is_first_injection else (RunStatus.GRANTED, RunStatus.ACTIVE)
@@ -348,7 +351,10 @@ class Agent:
         self.wake()
 
     async def _try_to_revert(self, local: LocalRun, started_at: float) -> RevertResult:
-        """Make one attempt to revert. A hanging thread cannot be stopped, so it is reported but not started again."""
+        """Make one attempt to revert a run.
+
+        If the attempt hangs, record that as a failure and keep waiting, because its thread cannot be stopped.
+        """
         assert self._group is not None
         attempt = self._group.create_task(self._executor.revert(str(local.id)))
         while not (await asyncio.wait([attempt], timeout=limits.REVERT_HANG_TIMEOUT))[0]:
@@ -367,6 +373,7 @@ class Agent:
         local.phase = LocalRunPhase.REVERTED
         local.status = status
         local.reason = reason
+        # The "touched" counter says how often a fault actually affected its target.
         affected_counts = [effect.get(TOUCHED_COUNTER, 0) for effect in local.effects]
         log.info("reverted run=%s status=%s reason=%s touched=%s", local.id, status, reason or "-", affected_counts)
         step, _ = self._step_and_seed(local.id)
@@ -385,7 +392,7 @@ class Agent:
         if step is not None:
             try:
                 targets = await self._executor.resolve(step)
-            # The cluster performs the same check against the registry, and reports it.
+            # If the run is requested without targets, the cluster checks the registry itself and reports the problem.
             except RaftchaosError as error:
                 log.info("this node has no target for run=%s: %s", run, error)
                 if isinstance(error, ApiServerFailed) or (
@@ -401,12 +408,14 @@ class Agent:
     def _target_may_appear(self, run: RunId, step: ResolvedStep) -> bool:
         """Return whether a missing target is worth waiting for.
 
-        Waiting helps if the previous target has exited and its replacement may still be starting. It also helps for a
-        pod, because pods that never get a run are looked up again.
+        Waiting helps if the previous target has exited, because its replacement may still be starting. Waiting also
+        helps if the target is a pod, because the leader looks the pods up again when no run starts on them.
         """
         runs = self._peer.state.runs_of(run.task)
-        restarted = any(other.id.step == run.step and other.reason == run_reasons.TARGET_REPLACED for other in runs)
-        return step.retarget and (restarted or bool(step.pods))
+        target_was_replaced = any(
+            other.id.step == run.step and other.reason == run_reasons.TARGET_REPLACED for other in runs
+        )
+        return step.retarget and (target_was_replaced or bool(step.pods))
 
     async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:
         answer = await self._reporter.propose(run, command, _REPORT_RETRY_SECONDS)
@@ -422,9 +431,9 @@ class Agent:
             action.reason[: limits.MAX_REASON_LENGTH],
             [dict(effect) for effect in action.effects],
         )
-        answered = await self._report(action.run, command)
+        was_answered = await self._report(action.run, command)
         local = self._runs.get(action.run)
-        if answered and local is not None and local.phase is LocalRunPhase.REVERTED:
+        if was_answered and local is not None and local.phase is LocalRunPhase.REVERTED:
             local.end_reported = True
 
     # ---- Helpers

@@ -1,11 +1,12 @@
 """Checks that the target nodes can run the steps of a task before the task is accepted.
 
-The registry says which fault types a node supports, but only the node itself knows whether an interface or process
-exists, or whether a qdisc is in the way. Each target therefore performs a dry run of the steps.
+A *task* is an experiment that the cluster runs. The cluster's node registry says which fault types a node supports, but
+only the node itself knows whether an interface or process exists, or whether an existing qdisc (Linux queuing
+discipline) conflicts with the fault. Each target therefore performs a dry run of the steps.
 
 A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a
-target once the registry marks it as down. Without a quorum the check does not wait at all, because submitting the task
-then fails.
+target once the registry marks it as down. Without a quorum the check does not wait at all, because the task cannot be
+submitted anyway.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class StepCapability(NamedTuple):
 
 
 class CapabilityRequest(PeerMessage, frozen=True):
-    """A request to dry-run steps on the node `to`."""
+    """A request for a dry run of some steps. `requester` and `to` name the sending and the receiving node."""
 
     id: str
     requester: str
@@ -87,8 +88,8 @@ class CapabilityChecker:
     async def wait_until_healthy(self, names: Sequence[str]) -> None:
         """Wait until none of these nodes is degraded, for at most `limits.NODE_RECOVERY_TIMEOUT` seconds.
 
-        Nodes are usually degraded only briefly, which should not force a caller to submit again. If a node stays
-        degraded, the next write is refused.
+        Nodes usually recover quickly, so waiting saves the user from submitting the task again. If a node stays
+        degraded, this method returns normally, and the cluster then refuses the task.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limits.NODE_RECOVERY_TIMEOUT):
@@ -98,8 +99,9 @@ class CapabilityChecker:
     async def check(self, orchestration: ResolvedOrchestration, nodes: Sequence[str]) -> DryRunDetails:
         """Check that the nodes can run the steps, and return the actions that each step would take on each node.
 
-        If the mode assigns steps to nodes, one capable node per step is enough. Otherwise all targets must be capable,
-        or, for a step that targets pods, all nodes that host those pods.
+        In the `ASSIGNED_MODES`, the cluster chooses a node for each step, so one capable node per step is enough. In
+        the other modes, all target nodes must be capable. For a step that targets pods, only the nodes that host those
+        pods count.
 
         Raises:
             Refused: If too few nodes can run a step. The message gives their reasons.
@@ -123,8 +125,8 @@ class CapabilityChecker:
     async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
         """Return each node's capability for each step, waiting at most `limits.CAPABILITY_TIMEOUT` seconds.
 
-        An active node that does not answer counts as incapable. Silent nodes are omitted if they are known to be down
-        or if there is no quorum.
+        An active node that does not answer counts as incapable. A node that does not answer is omitted instead if it is
+        known to be down or if there is no quorum.
         """
         packed_steps = pack(steps)
         capabilities = {self._peer.name: await self._dry_run_steps(steps)} if self._peer.name in nodes else {}
@@ -143,28 +145,31 @@ class CapabilityChecker:
             if response.done() and not response.cancelled() and len(response.result()) == len(steps):
                 capabilities[node] = response.result()
             elif self._is_expected_to_respond(node):
-                timed_out = StepCapability(
+                timeout_result = StepCapability(
                     f"the node is listed as active, but did not respond within {limits.CAPABILITY_TIMEOUT:g} s"
                 )
-                capabilities[node] = (timed_out,) * len(steps)
+                capabilities[node] = (timeout_result,) * len(steps)
         return capabilities
 
     async def _query_node(self, request_id: str, node: str, steps: bytes) -> None:
         """Send a request as soon as the node is reachable, and wait as long as a response can be expected."""
         message = CapabilityRequest(request_id, self._peer.name, node, steps)
         response = self._responses[request_id]
-        sent = False
+        was_sent = False
         while not response.done() and self._is_expected_to_respond(node):
-            sent = sent or self._send(node, message)
+            was_sent = was_sent or self._send(node, message)
             await asyncio.wait([response], timeout=limits.CAPABILITY_POLL_INTERVAL)
 
     def _is_expected_to_respond(self, node: str, node_status: NodeStatus = NodeStatus.ACTIVE) -> bool:
-        """Return whether the node has this status, and a quorum exists that would correct an outdated status."""
+        """Return whether the node has `node_status` and the cluster has a quorum and a leader.
+
+        Without those, the status in the registry may be outdated and would not be corrected.
+        """
         status = self._peer.log.status()
-        registered = self._peer.state.nodes.get(node)
+        registry_entry = self._peer.state.nodes.get(node)
         return (
-            registered is not None
-            and registered.status is node_status
+            registry_entry is not None
+            and registry_entry.status is node_status
             and status.quorum.has_quorum
             and status.leader is not None
         )
@@ -185,9 +190,9 @@ class CapabilityChecker:
     def _send(self, node: str, message: CapabilityRequest | CapabilityResponse) -> bool:
         """Send a message directly or else through the leader, and return whether it was sent."""
         leader = self._peer.log.status().leader
-        return self._peer.bus.send(node, message) or (
-            leader not in (None, self._peer.name) and self._peer.bus.send(str(leader), message)
-        )
+        if self._peer.bus.send(node, message):
+            return True
+        return leader not in (None, self._peer.name) and self._peer.bus.send(str(leader), message)
 
     def _on_request(self, sender: str, message: CapabilityRequest) -> None:
         if message.to != self._peer.name:

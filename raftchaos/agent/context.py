@@ -1,4 +1,8 @@
-"""The context that all components of a peer share: its identity, and its access to the cluster."""
+"""The context that all components of a peer share: its identity, and its access to the cluster.
+
+An *incarnation* is a number that identifies one start of the peer. The *registry* is the list of nodes in the
+replicated state.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +53,15 @@ class PeerContext:
     def node(self) -> Node | None:
         """This peer's registry entry, or None if the entry does not belong to this incarnation."""
         node = self.state.nodes.get(self.name)
-        is_current = node is not None and (node.incarnation, node.data_directory_id) == (
-            self.incarnation,
-            self.directory,
-        )
-        return node if is_current else None
+        if node is None or node.incarnation != self.incarnation or node.data_directory_id != self.directory:
+            return None
+        return node
 
     async def propose(self, command: Command, request_id: str = "") -> ProposalResult:
-        """Propose a command on behalf of the current caller. Raises `NoQuorum`, `Busy` or `OutcomeUnknown`."""
+        """Propose a command to the replicated log, on behalf of the user or program whose request is being handled.
+
+        Raises `NoQuorum`, `Busy` or `OutcomeUnknown`.
+        """
         return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
 
     async def write(self, command: Command, request_id: str = "") -> ProposalResult:

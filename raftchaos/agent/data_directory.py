@@ -1,6 +1,7 @@
 """The data directory of a peer: its exclusive lock, and the identity that is stored in it.
 
-An *incarnation* is a number that identifies one start of the peer.
+An *incarnation* is a number that identifies one start of the peer. A member of the cluster is either a *voter*, which
+takes part in Raft elections, or an *observer*, which only receives the log.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ class StoredIdentity(Record, frozen=True):
     directory_id: str
     """The random ID of this directory. It distinguishes the peer from one of the same name that lost its data."""
     incarnation: Count
-    """The incarnation of the latest start, based on the clock. It grows and is unique even among directory copies."""
+    """The incarnation of the latest start, normally the start time in milliseconds.
+
+    It increases with each start, and differs even between copies of one directory.
+    """
 
 
 class DataDirectory:
@@ -56,7 +60,8 @@ class DataDirectory:
         """Create the directory if needed and lock it.
 
         Raises:
-            UnsupportedFormat: If another build wrote it in other formats. The directory is then left unchanged.
+            UnsupportedFormat: If another version of raftchaos wrote the directory in an incompatible format. The
+                directory is then left unchanged.
             DataCorrupt: If the identity file is damaged or missing.
             HostEnvironmentError: If the directory cannot be used, or if other users may write to it.
         """
@@ -65,7 +70,7 @@ class DataDirectory:
             if path.exists():
                 check_directory_writers(path)
                 check_format_versions(path)
-            # The reaper can still revert faults if the disk is not writable.
+            # This also opens the lock file on a read-only disk, so that leftover faults can still be reverted.
             self._lock_fd = open_lock(path / "lock")
         except OSError as error:
             raise HostEnvironmentError(
@@ -117,21 +122,29 @@ class DataDirectory:
                 )
             )
         else:
-            later = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
-            self._write(replace(previous, incarnation=now_ms if now_ms > previous.incarnation else later))
+            incremented_incarnation = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
+            self._write(
+                replace(previous, incarnation=now_ms if now_ms > previous.incarnation else incremented_incarnation)
+            )
         assert self.identity is not None
         return self.identity
 
     def advance_incarnation(self, incarnation: int) -> None:
-        """Make the next start's incarnation larger than `incarnation`, which a copy of this directory has used.
+        """Make the next start's incarnation larger than `incarnation`.
 
-        This object must not be used afterward.
+        The argument is an incarnation that a peer with a copy of this directory has used. This object must not be used
+        afterward.
         """
         assert self.identity is not None
         self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
 
     def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
-        """Store the ID of the cluster, before the Raft files are created. `founds` marks the peer as a voter."""
+        """Store the ID of the cluster. Call this before the Raft files are created.
+
+        Args:
+            cluster: The ID of the cluster.
+            founds: Whether this peer founds the cluster, which makes it a voter at once.
+        """
         assert self.identity is not None
         self._write(replace(self.identity, cluster=cluster, was_admitted=founds))
         return self.identity

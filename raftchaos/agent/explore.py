@@ -1,13 +1,15 @@
 """Connects the search for weak spots to the cluster, on the leader and on the nodes.
 
-A *weak spot* is a minimal set of faults that breaks a service. A *trial* is one request with a chosen set of faults,
-and an *assignment* holds the trials that a node is to run in the next few seconds.
+A *search* (also called an exploration) tries combinations of faults to find *weak spots*: minimal sets of faults that
+break a service. A *trial* is one request with a chosen set of faults, and an *assignment* holds the trials that a node
+is to perform in the next few seconds. Each search belongs to a *task*, an accepted experiment. A *run* is a task's step
+on one node.
 
-On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each with an assignment
-of new trials, and writes the findings to the log. An engine lives for one term; the next leader creates a new one from
-the logged findings.
+On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each report with a new
+assignment, and writes the findings to the replicated log. An engine lives for one Raft term; the next leader creates a
+new one from the logged findings.
 
-On each node, `TrialRelay` sends the proxies' reports to the leader and passes its assignments to the proxies.
+On each node, `TrialRelay` sends the proxies' reports to the leader and passes the leader's assignments to the proxies.
 Nothing is acknowledged or resent: a lost report only costs some evidence, and an assignment expires by itself.
 """
 
@@ -41,7 +43,7 @@ _MIN_WAIT_SECONDS: Final = 0.001  # The relay waits at least this long, even if 
 
 _POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
 _MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
-"""Only the first report of a burst is answered, because a second assignment would replace one that is still unused."""
+"""The minimum time between two assignments for one node. A faster one would replace trials that are still unused."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -51,6 +53,7 @@ class TrialReportMessage(PeerMessage, frozen=True):
 
     task: str
     incarnation: Count
+    """The number that identifies the current start of the sending peer."""
     report: TrialReport
 
 
@@ -68,12 +71,13 @@ class TrialRelay:
     def __init__(self, peer: PeerContext, proxy: ProxyControl) -> None:
         self._peer = peer
         self._proxy = proxy
-        self._runs: dict[str, RunId] = {}  # This and the next three are keyed by task.
+        # The next four dictionaries are keyed by task ID.
+        self._runs: dict[str, RunId] = {}
         self._pending_assignments: dict[str, Assignment] = {}  # The newest assignment waits here for the proxies.
-        # These trials were replaced before they reached the proxies.
+        # The numbers of the trials whose assignment was replaced before it reached the proxies.
         self._skipped_trials: dict[str, tuple[int, ...]] = {}
         self._unsent_reports: dict[str, TrialReport] = {}
-        self._last_runs: object = None  # This detects cheaply that the runs have not changed.
+        self._last_runs: object = None  # Compared by identity, to detect cheaply that the runs have not changed.
         self._wake = asyncio.Event()
         peer.bus.register(AssignmentMessage, self._on_assignment)
         peer.log.on_applied(self._refresh_runs)
@@ -91,9 +95,8 @@ class TrialRelay:
                     await self._exchange(run)
                 if report_is_due:
                     self._send_report(task)
-            await wait_for_event(
-                self._wake, max(next_report_at - self._peer.clock.boot(), _MIN_WAIT_SECONDS) if self._runs else None
-            )
+            timeout = max(next_report_at - self._peer.clock.boot(), _MIN_WAIT_SECONDS) if self._runs else None
+            await wait_for_event(self._wake, timeout)
 
     def _refresh_runs(self) -> None:
         state = self._peer.state
@@ -117,16 +120,18 @@ class TrialRelay:
             self._wake.set()
 
     async def _exchange(self, run: RunId) -> None:
+        """Pass any pending assignment to the proxies, and collect their report. `#0` names the run's first fault."""
         try:
             report = await self._proxy.exchange_trials(f"{run}#0", self._pending_assignments.pop(run.task, None))
-        except RaftchaosError as error:  # The executor notices if the data plane has lost the run.
+        # If the proxy process has lost the run, the fault executor handles that.
+        except RaftchaosError as error:
             LOGGER.debug("the proxies sent no trial report for run=%s: %s", run, error)
             return
         report = replace(
             report, unused_trial_numbers=report.unused_trial_numbers + self._skipped_trials.pop(run.task, ())
         )
-        unsent = self._unsent_reports.get(run.task)
-        self._unsent_reports[run.task] = report if unsent is None else merge_reports([unsent, report])
+        unsent_report = self._unsent_reports.get(run.task)
+        self._unsent_reports[run.task] = report if unsent_report is None else merge_reports([unsent_report, report])
 
     def _send_report(self, task: str) -> None:
         report = self._unsent_reports.pop(task, None)
@@ -137,9 +142,9 @@ class TrialRelay:
     def _on_assignment(self, sender: str, message: AssignmentMessage) -> None:
         status = self._peer.log.status()
         if (sender, message.term) == (status.leader, status.term) and message.task in self._runs:
-            stale = self._pending_assignments.get(message.task)
-            if stale is not None:  # A busy node may receive several assignments at once.
-                numbers = (token.number for endpoint in stale.endpoints for token in endpoint.tokens)
+            replaced_assignment = self._pending_assignments.get(message.task)
+            if replaced_assignment is not None:  # A busy node may receive several assignments at once.
+                numbers = (token.number for endpoint in replaced_assignment.endpoints for token in endpoint.tokens)
                 self._skipped_trials[message.task] = (*self._skipped_trials.get(message.task, ()), *numbers)
             self._pending_assignments[message.task] = message.assignment
             self._wake.set()
@@ -147,7 +152,7 @@ class TrialRelay:
 
 @dataclass(slots=True)
 class _ActiveSearch:
-    """A search that this peer leads. Times are in seconds of its boot clock."""
+    """A search that this peer coordinates. Times are in seconds since boot."""
 
     term: int
     engine: SearchEngine
@@ -193,7 +198,7 @@ class SearchCoordinator:
             return
         if task.orchestration.explore is None or task.orchestration.is_sequential_exploration or not self._acting():
             return
-        # The log's clock may be set back, and a search only measures durations, so it uses the boot clock.
+        # A search only measures durations, so it uses the time since boot. The wall clock may be set back.
         now = self._peer.clock.boot()
         with self._contain_errors(task.id):
             search = self._searches.get(task.id)
@@ -205,8 +210,10 @@ class SearchCoordinator:
                 self._wake.set()
             search.engine.on_report(int(now * 1000), sender, report.report)
             search.dirty = True
-            due = now >= search.next_assignment_at.get(sender, now)
-            if due and may_assign_trials(task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)):
+            is_assignment_due = now >= search.next_assignment_at.get(sender, now)
+            if is_assignment_due and may_assign_trials(
+                task, state.runs_of(task.id), int(self._peer.clock.wall() * 1000)
+            ):
                 search.next_assignment_at[sender] = now + _MIN_ASSIGNMENT_INTERVAL_SECONDS
                 self._peer.bus.send(
                     sender,
@@ -229,7 +236,10 @@ class SearchCoordinator:
 
     @contextmanager
     def _contain_errors(self, task: str) -> Iterator[None]:
-        """End a search that raises an exception. A crash of the peer would repeat on each following leader."""
+        """Catch any exception and end the task's search.
+
+        Otherwise the exception would crash this peer, and then each peer that takes over as leader.
+        """
         try:
             yield
         except Exception:  # The peer must survive a bug in the search.

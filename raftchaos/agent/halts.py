@@ -1,8 +1,9 @@
 """Emergency stops (halts) that take effect without waiting for the replicated log.
 
 A peer that learns of a halt reverts its own faults at once, stores the halt on disk, broadcasts it, and proposes it to
-the log as soon as there is a quorum. The peer that receives the request broadcasts before its own disk write has
-finished, because other disks may be faster. A halt is dropped once the replicated state shows it as lifted.
+the log as soon as there is a quorum. The peer that receives the user's request broadcasts the halt without waiting for
+its own disk write, because another peer may be able to store the halt sooner. A peer forgets a halt once the replicated
+state shows that the halt has been *lifted*, that is, canceled.
 """
 
 from __future__ import annotations
@@ -40,8 +41,12 @@ class HaltMessage(PeerMessage, frozen=True):
     id: str
     reason: Text
     origin: Text
+    """The name of the peer that received the user's request."""
     by: Any = None
-    """The caller who requested the halt. It is untyped, so that another release's format cannot block a halt."""
+    """The user or program that requested the halt.
+
+    The field is untyped, so that a halt is obeyed even if another release encodes this value differently.
+    """
 
 
 class LocalHalts:
@@ -85,28 +90,30 @@ class LocalHalts:
         Raises:
             UsageError: If `halt_id` is invalid.
         """
-        key = halt_id or uuid.uuid4().hex
-        if not _is_valid_id(key):
+        effective_id = halt_id or uuid.uuid4().hex
+        if not _is_valid_id(effective_id):
             raise UsageError(f"invalid halt id: expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes of printable text")
         reason = reason.encode("utf-8", "replace").decode()  # A lone surrogate could not be stored or sent.
-        if key in self._peer.state.lifted_halts:
-            return HaltAnswer(key, True, (self._peer.name,))
-        halt = HaltRecord(key, reason[: limits.MAX_REASON_LENGTH], self._peer.name, int(self._peer.clock.wall() * 1000))
+        if effective_id in self._peer.state.lifted_halts:
+            return HaltAnswer(effective_id, True, (self._peer.name,))  # A lifted halt counts as committed.
+        halt = HaltRecord(
+            effective_id, reason[: limits.MAX_REASON_LENGTH], self._peer.name, int(self._peer.clock.wall() * 1000)
+        )
         self._obey(halt, CALLER.get())
-        notified = self._broadcast(key)
-        await self._wait_until_durable(key)
-        return HaltAnswer(key, self._is_committed(key), notified)
+        notified_peers = self._broadcast(effective_id)
+        await self._wait_until_durable(effective_id)
+        return HaltAnswer(effective_id, self._is_committed(effective_id), notified_peers)
 
     async def run(self) -> None:
         """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""
         while True:
             self._wake.clear()
             await self._persist()
-            uncommitted = [halt.id for halt in self.uncommitted]
-            for halt_id in uncommitted:
+            uncommitted_ids = [halt.id for halt in self.uncommitted]
+            for halt_id in uncommitted_ids:
                 self._broadcast(halt_id)
                 await self._propose(halt_id)
-            await wait_for_event(self._wake, _RETRY_INTERVAL_SECONDS if uncommitted else None)
+            await wait_for_event(self._wake, _RETRY_INTERVAL_SECONDS if uncommitted_ids else None)
 
     # ---- Adding and lifting halts
 
@@ -132,12 +139,12 @@ class LocalHalts:
     def _on_applied(self) -> None:
         self._durability_changed.set()
         state = self._peer.state
-        lifted = [halt_id for halt_id in self._halts if halt_id in state.lifted_halts]
-        for halt_id in lifted:
+        lifted_ids = [halt_id for halt_id in self._halts if halt_id in state.lifted_halts]
+        for halt_id in lifted_ids:
             del self._halts[halt_id]
             self._request_ids.pop(halt_id, None)
             self._callers.pop(halt_id, None)
-        if lifted:
+        if lifted_ids:
             self._notify()
 
     def _notify(self) -> None:
@@ -177,9 +184,9 @@ class LocalHalts:
         if halt is None:
             return (self._peer.name,)
         message = HaltMessage(halt.id, halt.reason, halt.origin, self._callers.get(halt_id))
-        others = ({*self._peer.state.nodes} | {*self._peer.log.status().quorum.voters}) - {self._peer.name}
-        notified = [name for name in sorted(others) if self._peer.bus.send(name, message)]
-        return tuple(sorted([self._peer.name, *notified]))
+        other_peers = ({*self._peer.state.nodes} | {*self._peer.log.status().quorum.voters}) - {self._peer.name}
+        notified_peers = [name for name in sorted(other_peers) if self._peer.bus.send(name, message)]
+        return tuple(sorted([self._peer.name, *notified_peers]))
 
     async def _propose(self, halt_id: str) -> None:
         halt = self._halts.get(halt_id)

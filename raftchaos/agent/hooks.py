@@ -1,8 +1,9 @@
 """Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A *hook* is a request or command that an experiment triggers at certain points of its task. It runs as a probe, and is
-attempted up to three times. Delivery is at least once: if the node is lost, another node calls the hook again, with the
-same ID in the `Raftchaos-Id` header.
+A *task* is an accepted experiment, and a *hook* is a request or command that a task triggers at certain points. Hooks
+reuse the code for *probes*, the periodic checks that a child process (the probe process) performs. A hook is attempted
+up to three times. Delivery is at least once: if the node is lost, another node calls the hook again, with the same ID
+in the `Raftchaos-Id` header.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class HookRunner:
         """
         self._peer = peer
         self._set_probes = set_probes
-        self._due: dict[str, HookCalled] = {}
+        self._due_calls: dict[str, HookCalled] = {}
         self._probes: dict[str, ResolvedProbe] = {}  # The probe for each hook that is due.
         self._failure_counts: dict[str, int] = {}
         self._retry_counts: dict[str, int] = {}  # The number of failures before the latest attempt.
@@ -54,11 +55,11 @@ class HookRunner:
 
     def on_result(self, key: str, failure: ProbeFailure | None) -> None:
         """Record the result of calling a hook, and schedule another attempt if it failed."""
-        if key not in self._due or key in self._results:
+        if key not in self._due_calls or key in self._results:
             return
         self._failure_counts[key] = 0 if failure is None else self._failure_counts.get(key, 0) + 1
         if failure is None or self._failure_counts[key] >= _MAX_ATTEMPTS:
-            self._results[key] = replace(self._due[key], failure=failure)
+            self._results[key] = replace(self._due_calls[key], failure=failure)
             self._update_probes()  # Stop the probe now, because committing the result may take a while.
             self._wake.set()
         else:
@@ -73,7 +74,8 @@ class HookRunner:
     def _update_probes(self) -> None:
         """Send the unfinished hooks to the probe process.
 
-        That process runs a probe at once when its definition changes, so a retry is triggered by changing the interval.
+        The probe process runs a probe at once whenever the probe's definition changes. Each retry therefore shortens
+        the interval by one second, only to make the definition differ.
         """
         self._set_probes(
             {
@@ -102,27 +104,27 @@ class HookRunner:
         if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.nodes:
             return
         self._last_inputs = state.tasks, state.nodes
-        self._due = {}
+        self._due_calls = {}
         self._probes = {}
         for task in state.tasks.values():
             if task.hook_phase is not None and self._peer.name in assigned_nodes(SourcePolicy.ONE, task, state.nodes):
                 self._add_due_hooks(task)
-        self._results = {key: command for key, command in self._results.items() if key in self._due}
-        self._failure_counts = {key: count for key, count in self._failure_counts.items() if key in self._due}
-        self._retry_counts = {key: count for key, count in self._retry_counts.items() if key in self._due}
+        self._results = {key: command for key, command in self._results.items() if key in self._due_calls}
+        self._failure_counts = {key: count for key, count in self._failure_counts.items() if key in self._due_calls}
+        self._retry_counts = {key: count for key, count in self._retry_counts.items() if key in self._due_calls}
         self._update_probes()
 
     def _add_due_hooks(self, task: Task) -> None:
         """Add the hooks of a task that are due and have not been called yet."""
         trigger = task.hook_phase
         assert trigger is not None
-        called = {call.hook for call in task.hook_calls if call.at is trigger}
+        called_indexes = {call.hook for call in task.hook_calls if call.at is trigger}
         for index, hook in enumerate(task.orchestration.hooks):
-            if trigger in hook.at and index not in called:
+            if trigger in hook.at and index not in called_indexes:
                 key = f"{task.id}/{trigger}/{index}"
                 probe = hook.action
                 if probe.type == "http":
                     headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
                     probe = replace(probe, parameters={**probe.parameters, "headers": headers})
-                self._due[key] = HookCalled(task.id, index, trigger)
+                self._due_calls[key] = HookCalled(task.id, index, trigger)
                 self._probes[key] = probe

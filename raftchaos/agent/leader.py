@@ -1,11 +1,11 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
-majority that it still leads; one such *round* serves all waiting pings. The leader also receives the nodes' samples, on
-which the planner bases its decisions.
-
 A *lease* is the time until which a node may keep its faults active. The *planner* computes the commands that advance
-the tasks.
+the *tasks* (accepted experiments). It decides on the basis of *samples*, the probe results that the nodes send. An
+*incarnation* is one start of a peer.
+
+Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
+majority that it still leads; one such *round* serves all waiting pings.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ from raftchaos.errors import NoQuorum
 from raftchaos.model.state.nodes import NodeStatus
 
 _ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
-_MIN_ROUND_INTERVAL_SECONDS: Final = 0.1  # For large clusters, because a round costs more than a ping.
+# Applies only to large clusters, where many pings should share one round.
+_MIN_ROUND_INTERVAL_SECONDS: Final = 0.1
 _IDLE_TICK_SECONDS: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
 
 Planner = Callable[[ClusterState, int, Evaluator], list[Command]]
@@ -43,14 +44,14 @@ class _LeaderTerm:
         self.leases = LeaderLeases(term, now)
         self.evaluator = SteadyStateEvaluator()
         self.last_sample: dict[str, tuple[int, int]] = {}  # Per node: (incarnation, sample number).
-        self.announced = False  # Whether `LeaderStarted` has been proposed.
+        self.is_announced = False  # Whether `LeaderStarted` has been proposed.
         self.proposed_at: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
         self.batch_index = 0  # The log index of the last entry in the planner's latest batch.
-        self.batch_at = float("-inf")
+        self.batch_proposed_at = float("-inf")
 
     def is_batch_pending(self, now: float, applied_index: int) -> bool:
-        """Return whether the planner's latest batch is still unapplied, so that planning would only repeat it."""
-        return applied_index < self.batch_index and now - self.batch_at < limits.PROPOSAL_RETRY_DELAY
+        """Return whether the planner's latest commands still await being applied. Planning again would repeat them."""
+        return applied_index < self.batch_index and now - self.batch_proposed_at < limits.PROPOSAL_RETRY_DELAY
 
     def expire_proposals(self, now: float) -> None:
         """Forget old proposals, so that their commands may be proposed again."""
@@ -86,7 +87,7 @@ class Leader:
         return leadership is not None and self._may_act(leadership)
 
     def seconds_since_contact(self) -> dict[str, float]:
-        """Return the seconds since the last ping of each node, or nothing if this peer does not lead."""
+        """Return the seconds since the last ping of each node, or an empty dict if this peer does not lead."""
         leadership = self._current_leadership(self._peer.log.status())
         return {} if leadership is None else leadership.leases.silence_seconds(self._peer.clock.boot())
 
@@ -107,7 +108,7 @@ class Leader:
         return self._leadership
 
     def _may_act(self, leadership: _LeaderTerm) -> bool:
-        return leadership.announced and self._peer.state.term == leadership.term
+        return leadership.is_announced and self._peer.state.term == leadership.term
 
     def _propose(self, command: bytes, term: int) -> bool:
         return self._peer.log.propose_as_leader(self._peer.request_ids.next(), command, term)
@@ -201,23 +202,23 @@ class Leader:
             return
         now = self._peer.clock.boot()
         leadership.leases.observe(now, self._peer.state)
-        if not leadership.announced:
+        if not leadership.is_announced:
             announcement = encode(LeaderStarted(leadership.term, status.name))
-            leadership.announced = status.leader_ready and self._propose(announcement, leadership.term)
+            leadership.is_announced = status.leader_ready and self._propose(announcement, leadership.term)
         elif self._may_act(leadership):
             leadership.expire_proposals(now)
             due_commands = leadership.leases.due_commands(now, self._peer.state)
             if int(self._peer.clock.wall() * 1000) < self._peer.state.leader_ms:
-                # The clock was set back. Announce again, or timeouts that count from the announcement would be delayed.
+                # The clock was set back. Timeouts count from the time of `LeaderStarted`, which now lies in the future,
+                # so propose that command again.
                 due_commands.append(LeaderStarted(leadership.term, status.name))
             self._propose_due(leadership, now, due_commands)
             self._plan_next(leadership, now, status)
             if leadership.leases.has_waiting:
                 self._round_wanted.set()
             state = self._peer.state
-            self._is_idle = not (
-                state.tasks or due_commands or leadership.proposed_at
-            ) and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
+            has_work = bool(state.tasks or due_commands or leadership.proposed_at)
+            self._is_idle = not has_work and leadership.leases.is_quiet_until(now + _IDLE_TICK_SECONDS, state)
 
     def _plan_next(self, leadership: _LeaderTerm, now: float, status: ReplicaStatus) -> None:
         if leadership.is_batch_pending(now, status.applied_index):
@@ -227,7 +228,7 @@ class Leader:
         leadership.evaluator.update(now_ms, state)
         if self._propose_due(leadership, now, self._plan(state, now_ms, leadership.evaluator)):
             leadership.batch_index = self._peer.log.status().last_index
-            leadership.batch_at = now
+            leadership.batch_proposed_at = now
 
     def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[Command]) -> bool:
         """Propose the commands that were not proposed recently, and return whether any was proposed.

@@ -1,6 +1,7 @@
 """Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
 
-Faults may be active only while the lease runs. An *epoch* identifies one uninterrupted lease.
+A *lease* is the leader's time-limited permission to keep faults active. An *epoch* identifies one uninterrupted lease.
+A *run* is one step of an experiment on one node, and an *incarnation* is one start of the peer.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class LeaseListener(Protocol):
         """Handle an extension of the lease until `end`, in seconds since boot. A new `epoch` means a new lease."""
 
     def on_lapsed(self, epoch: int) -> None:
-        """Handle the expiry of a lease, which ends everything started or granted under it. Called once per epoch."""
+        """Handle the expiry of a lease, which ends all runs that depend on it. Called once per epoch."""
 
 
 class LeaseRenewer:
@@ -89,8 +90,8 @@ class LeaseRenewer:
         if leader is None or self._peer.node is None:
             return
         now = self._peer.clock.boot()
-        retry = leader != self._pinged_leader or (self._last_ping_failed and self._cluster_changed)
-        if not retry and now - self._pinged_at < limits.PING_INTERVAL:
+        is_urgent = leader != self._pinged_leader or (self._last_ping_failed and self._cluster_changed)
+        if not is_urgent and now - self._pinged_at < limits.PING_INTERVAL:
             return
         self._pinged_leader = leader
         self._pinged_at = now
@@ -102,18 +103,20 @@ class LeaseRenewer:
             seq=self.lease.ping(now),
             applied_index=self._peer.log.status().applied_index,
             newest_pong=self.lease.newest_pong,
-            health_problems=tuple(reason[: limits.MAX_DEGRADED_REASON_BYTES] for reason in self._health())[
-                : limits.MAX_DEGRADED_REASONS
-            ],
+            health_problems=self._truncated_health_problems(),
             reverting_runs=tuple(self._reverting())[:_MAX_REVERTING_RUNS_PER_PING],
         )
         self._last_ping_failed = not self._peer.bus.send(leader, ping)
 
+    def _truncated_health_problems(self) -> tuple[str, ...]:
+        problems = tuple(problem[: limits.MAX_DEGRADED_REASON_BYTES] for problem in self._health())
+        return problems[: limits.MAX_DEGRADED_REASONS]
+
     def _seconds_until_due(self) -> float:
-        """Return the time until the next ping or the lease's expiry. Timers stop during system suspend."""
+        """Return the seconds until the next ping or the lease's expiry, whichever comes first."""
         now = self._peer.clock.boot()
         delay = self._pinged_at + limits.PING_INTERVAL - now
-        if delay <= 0:  # A ping is due but cannot be sent. The change that allows it will wake the loop.
+        if delay <= 0:  # A ping is due but cannot be sent yet. A callback wakes the loop once it can.
             delay = limits.PING_INTERVAL
         if self.lease.is_valid(now):
             delay = min(delay, self.lease.end - now)
@@ -130,7 +133,7 @@ class LeaseRenewer:
     def _on_applied(self) -> None:
         self._notify(self.lease.on_applied(self._peer.log.status().applied_index, self._peer.clock.boot()))
         if self._pinged_leader is None and self._peer.node is not None:
-            self._wake.set()  # These entries have registered the node.
+            self._wake.set()  # The log entries that were just applied have registered this node.
 
     def _on_change(self) -> None:
         self._cluster_changed = True

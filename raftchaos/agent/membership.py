@@ -1,8 +1,12 @@
 """Changes to the cluster's membership. Any peer accepts a request, and the leader applies them one at a time.
 
+The *registry* is the list of nodes in the replicated state. It is separate from the list of Raft *members*. A member is
+either a *voter*, which takes part in elections, or an *observer*, which only receives the log.
+
 A join is answered as soon as the leader has entered the new peer's name and data directory ID in the registry. The
-leader then brings the peer up to date and makes it a voter, or an observer if it asked for that or there are enough
-voters. A peer that does not become a member in time asks again, so a leader that fails in between loses nothing.
+leader then brings the peer up to date and makes it a voter. The peer becomes an observer instead if it asked to be one,
+or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes if
+the leader fails halfway.
 
 Removals and promotions are answered once they are complete. A removal preempts a join in progress, which may be waiting
 for a peer that never connects.
@@ -73,7 +77,7 @@ class MembershipResponse(PeerMessage, frozen=True):
 class _JoiningPeer(NamedTuple):
     address: str
     """The peer's Raft address."""
-    observes: bool
+    wants_to_observe: bool
     """Whether the peer asked to be an observer."""
 
 
@@ -84,12 +88,12 @@ class MembershipManager:
         self._peer = peer
         self._responses: dict[str, asyncio.Future[MembershipResponse]] = {}
         self._incoming: asyncio.Queue[tuple[str, MembershipRequest]] = asyncio.Queue(_MAX_PENDING_REQUESTS)
-        self._joining: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
+        self._joining_peers: OrderedDict[str, _JoiningPeer] = OrderedDict()  # By name.
         # The responses by request ID. None marks a request that is still pending.
         self._response_cache: OrderedDict[str, MembershipResponse | None] = OrderedDict()
         self._wake = asyncio.Event()
         self._change_lock = asyncio.Lock()
-        self._adding: asyncio.Task[None] | None = None
+        self._add_member_task: asyncio.Task[None] | None = None
         peer.bus.register(MembershipRequest, self._on_request)
         peer.bus.register(MembershipResponse, self._on_response)
 
@@ -201,8 +205,8 @@ class MembershipManager:
             except RaftchaosError as error:
                 status_after = self._peer.log.status()
                 if not status_after.leader_ready or status_after.term != status_before.term:
-                    # The error is not a leader's decision. The sender will ask the next leader, which resumes the
-                    # change.
+                    # This peer is not, or no longer, the leader, so the error is not final. The sender will ask the
+                    # next leader, which resumes the change.
                     self._response_cache.pop(request.request_id, None)
                     continue
                 response = MembershipResponse(request.request_id, error.spec.code, error.message, str(error.hint))
@@ -229,9 +233,9 @@ class MembershipManager:
             )
         await self._peer.write(AdmitNode(name, request.directory, address, request.api_address, request.key))
         if name not in members:
-            self._joining[name] = _JoiningPeer(address, request.action == "observe")
+            self._joining_peers[name] = _JoiningPeer(address, request.action == "observe")
             self._wake.set()
-        elif request.key or _is_admin():  # A join token alone must not change the address of a member.
+        elif request.key or _is_admin():  # A caller with only a join token must not move a member.
             self._peer.log.set_address(name, address)
 
     async def _promote(self, name: str) -> None:
@@ -269,12 +273,12 @@ class MembershipManager:
         if node is not None and name in status.quorum.voters:
             # Check before the registry changes, so that a removal rarely stops halfway.
             _check_quorum_without(name, status.quorum)
-        if self._adding is not None:
-            self._adding.cancel()
+        if self._add_member_task is not None:
+            self._add_member_task.cancel()
         async with self._change_lock:
             if node is not None:
                 await self._peer.write(RemoveNode(name, node.data_directory_id))
-            self._joining.pop(name, None)
+            self._joining_peers.pop(name, None)
             if name not in _members(self._peer.log.status()):
                 return
             try:
@@ -289,7 +293,8 @@ class MembershipManager:
         """Complete removals that were abandoned because both the leader and the requesting peer failed.
 
         Such a member is missing from the registry, but would still count toward majorities unnoticed. New peers are not
-        affected: they enter the registry first, and a founder registers as soon as it leads.
+        mistaken for such members: a joining peer enters the registry before it becomes a member, and the peer that
+        founds a cluster registers as soon as it leads.
         """
         loop = asyncio.get_running_loop()
         unregistered_since: dict[str, float] = {}
@@ -309,33 +314,34 @@ class MembershipManager:
 
     async def _add_joining_peers(self) -> None:
         while True:
-            if not self._joining:
+            if not self._joining_peers:
                 self._wake.clear()
                 await self._wake.wait()
-            name, joiner = self._joining.popitem(last=False)
+            name, joiner = self._joining_peers.popitem(last=False)
             async with self._change_lock:
                 if name in self._peer.state.nodes and self._peer.log.status().leader_ready:
                     await self._add_member(name, joiner)
 
     async def _add_member(self, name: str, joiner: _JoiningPeer) -> None:
-        """Bring a peer up to date and add it as a voter, or as an observer if it asked or there are enough voters.
+        """Bring a peer up to date and add it as a voter or an observer.
 
-        If a removal interrupts this, the peer is queued again.
+        The peer becomes an observer if it asked to be one, or if there are enough voters. If a removal interrupts this
+        method, the peer is queued again.
         """
-        as_observer = joiner.observes or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
+        as_observer = joiner.wants_to_observe or len(self._peer.log.status().quorum.voters) >= limits.MAX_VOTERS
         add_member = self._peer.log.add_observer if as_observer else self._peer.log.add_voter
-        adding = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
-        self._adding = adding
+        task = asyncio.create_task(add_member(name, joiner.address, timeout=limits.MEMBERSHIP_TIMEOUT))
+        self._add_member_task = task
         try:
-            await asyncio.wait([adding])
+            await asyncio.wait([task])
         finally:
-            adding.cancel()
-            self._adding = None
-        if adding.cancelled():
-            self._joining.setdefault(name, joiner)
+            task.cancel()
+            self._add_member_task = None
+        if task.cancelled():
+            self._joining_peers.setdefault(name, joiner)
             return
         try:
-            adding.result()
+            task.result()
         except (RaftchaosError, TimeoutError) as error:
             LOGGER.warning("%s at %s could not join: %s; it must try again", name, joiner.address, error)
 
@@ -346,14 +352,15 @@ def _members(status: ReplicaStatus) -> tuple[str, ...]:
 
 def _check_quorum_without(name: str, quorum: Quorum) -> None:
     """Raise `Refused` if the remaining voters would have no quorum without this one."""
-    remaining = [voter for voter in quorum.voters if voter != name]
-    if not remaining:
+    remaining_voters = [voter for voter in quorum.voters if voter != name]
+    if not remaining_voters:
         raise Refused(f"{name} is the last voter and cannot be removed", hint="stop the peer instead")
-    reachable = sum(voter in quorum.reachable for voter in remaining)
-    needed = len(remaining) // 2 + 1
-    if reachable < needed:
+    reachable_count = len([voter for voter in remaining_voters if voter in quorum.reachable])
+    majority = len(remaining_voters) // 2 + 1
+    if reachable_count < majority:
         raise Refused(
-            f"without {name} only {reachable} of {len(remaining)} voters would be reachable, but {needed} are needed",
+            f"without {name} only {reachable_count} of {len(remaining_voters)} voters would be reachable, "
+            f"but {majority} are needed",
             hint="start the other peers first, or remove one that is down",
         )
 

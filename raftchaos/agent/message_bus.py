@@ -16,19 +16,19 @@ M = TypeVar("M", bound=PeerMessage)
 
 
 class MessageBus:
-    """Sends messages and dispatches incoming ones. It is the replica's only message handler."""
+    """Sends messages and dispatches incoming ones. It is the only message handler of the replicated log."""
 
-    def __init__(self, replicated: ReplicatedLog) -> None:
-        self._log = replicated
+    def __init__(self, replicated_log: ReplicatedLog) -> None:
+        self._log = replicated_log
         self._handlers: dict[str, tuple[type[PeerMessage], Callable[[str, Any], None]]] = {}
-        replicated.on_message(self._on_message)
+        replicated_log.on_message(self._on_message)
 
     def register(self, message_class: type[M], handler: Callable[[str, M], None]) -> None:
         """Set the handler for a message class. It receives the sender's name and the message, and must not block."""
         self._handlers[message_class.__name__] = (message_class, handler)
 
     def send(self, peer: str, message: PeerMessage) -> bool:
-        """Send a message to a peer, with the guarantees and result of `ReplicatedLog.send`."""
+        """Send a message to a peer without guaranteeing delivery. Return False if it cannot be sent now."""
         return self._log.send(peer, msgspec.to_builtins(message, builtin_types=(bytes,)))
 
     def _on_message(self, sender: str, message: dict[str, Any]) -> None:

@@ -1,4 +1,7 @@
-"""Finds the Kubernetes pods that have replaced the target pods of a running task."""
+"""Finds the Kubernetes pods that have replaced the target pods of a running task.
+
+A *task* is an accepted experiment, and a *run* is one step of a task on one node.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +59,10 @@ class PodReplacementFinder:
 
     def _tasks_needing_pods(self) -> list[Progress]:
         state = self._peer.state
-        running = [task for _, task in sorted(state.tasks.items()) if task.status is TaskStatus.RUNNING]
-        progresses = (Progress(task, state.runs_of(task.id)) for task in running if task.orchestration.targets_pods)
+        running_tasks = [task for _, task in sorted(state.tasks.items()) if task.status is TaskStatus.RUNNING]
+        progresses = (
+            Progress(task, state.runs_of(task.id)) for task in running_tasks if task.orchestration.targets_pods
+        )
         return [progress for progress in progresses if progress.needs_pod_lookup]
 
     async def _replace_pods(self, term: int, progress: Progress) -> None:
@@ -71,9 +76,10 @@ class PodReplacementFinder:
             if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS:
                 return
             LOGGER.warning("found no replacement for the pods of task=%s: %s", task.id, error.message)
-        upcoming = progress.for_next_runs
+        next_progress = progress.for_next_runs
         steps_missing_pods = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
-        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(upcoming.is_over, steps_missing_pods)):
+        # Keep waiting for Kubernetes if a step that has yet to run has fewer pods than before.
+        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(next_progress.is_over, steps_missing_pods)):
             return
         try:
             await self._peer.write(ReplacePods(term, task.id, pods, progress.last_ended_ms))

@@ -1,4 +1,8 @@
-"""The stored configuration of a proxy, its validation, and the creation of its listening socket."""
+"""The stored configuration of a proxy, its validation, and the creation of its listening socket.
+
+The *upstream* is the service to which a proxy forwards connections. A *clustered* upstream, such as Kafka, has several
+servers and needs one extra proxy for each.
+"""
 
 from __future__ import annotations
 
@@ -49,13 +53,19 @@ class ProxyConfig:
     """The actual listen address."""
     upstream: str
     certificate: str = ""
-    """The path of the certificate shown to clients. `TlsFiles` documents this field and the next four."""
+    """The path of the certificate that the proxy presents to clients."""
     key: str = ""
+    """The path of that certificate's private key."""
     ca: str = ""
+    """The path of the CA certificates with which the proxy verifies the upstream."""
     client_certificate: str = ""
+    """The path of the client certificate that the proxy presents to the upstream."""
     tls: str = ""
+    """The handling of TLS that PostgreSQL or MySQL negotiates within its own protocol: one of `INNER_TLS_MODES`, or
+    empty.
+    """
     toxiproxy_name: str = ""
-    """The proxy's name in the toxiproxy API, or empty if it was neither created nor moved through that API."""
+    """The proxy's name in the toxiproxy-compatible API, or empty if that API has never created or changed the proxy."""
     own_certificate: str = ""
     """The certificates (PEM) that clients must trust, if this peer has generated the proxy's certificate."""
     cluster: str = ""
@@ -96,20 +106,19 @@ def validate_proxy(config: ProxyConfig) -> None:
             "because its servers have different names"
         )
     listen_host, listen_port = parse_address(listen, any_port=True)
-    upstream_host, upstream_port, https = parse_service(upstream)
-    is_same_host = _LOOPBACK_ALIASES.get(listen_host, listen_host) == _LOOPBACK_ALIASES.get(
-        upstream_host, upstream_host
-    )
-    if listen_port == upstream_port and is_same_host:
+    upstream_host, upstream_port, uses_https = parse_service(upstream)
+    canonical_listen_host = _LOOPBACK_ALIASES.get(listen_host, listen_host)
+    canonical_upstream_host = _LOOPBACK_ALIASES.get(upstream_host, upstream_host)
+    if listen_port == upstream_port and canonical_listen_host == canonical_upstream_host:
         raise UsageError(f"the proxy and its service must have different addresses, but both are {listen}")
     if files.tls:
         _validate_inner_tls(config)
     if files.certificate != AUTO_CERTIFICATE:
         check_certificate(files.certificate, files.key)
-    elif files.key or not https or is_ip_address(upstream_host):
+    elif files.key or not uses_https or is_ip_address(upstream_host):
         raise UsageError(
             f"cannot use the certificate {AUTO_CERTIFICATE} for {upstream}: "
-            "the service must have https:// and a host name, and no key may be given"
+            "it requires an https:// service address with a host name, and no key file"
         )
     elif not is_loopback(listen_host) or listen_port != upstream_port:
         raise UsageError(
@@ -118,7 +127,7 @@ def validate_proxy(config: ProxyConfig) -> None:
             hint=f"`raftchaos exec` resolves {upstream_host} to the proxy's address, "
             "but programs still connect to the service's port",
         )
-    if https:
+    if uses_https:
         check_upstream_tls_files(files.ca, files.client_certificate)
     elif files.ca or files.client_certificate:
         raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
@@ -131,13 +140,14 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
     if config.cluster or config.upstream.startswith(HTTPS_PREFIX):
         upstream = "a cluster" if config.cluster else config.upstream
         raise UsageError(
-            f"cannot use tls {tls} for {upstream}: the service must be the HOST:PORT of one PostgreSQL or MySQL server"
+            f"cannot use the TLS mode {tls!r} for {upstream}: "
+            "the service must be the HOST:PORT of one PostgreSQL or MySQL server"
         )
     if tls == "refuse" and config.certificate:
-        raise UsageError("tls refuse takes no certificate; remove the certificate, or use tls starttls")
+        raise UsageError("the TLS mode 'refuse' takes no certificate; remove the certificate, or use 'starttls'")
     if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
         raise UsageError(
-            "tls starttls requires certificate and key files",
+            "the TLS mode 'starttls' requires certificate and key files",
             hint="if clients do not verify the certificate, a self-signed one is enough: "
             "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
         )

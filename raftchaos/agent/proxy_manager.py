@@ -3,8 +3,9 @@
 The main process owns each socket and passes a copy to the proxy process, so that a restart of the proxy process drops
 connections but keeps the port. A restarted main process takes the sockets back from a proxy process that survived.
 
-In this module, a *cluster* is an upstream with several servers, such as Kafka. It has one primary proxy, and one
-*server proxy* for each server.
+The *upstream* is the service to which a proxy forwards connections. In this module, a *cluster* is an upstream with
+several servers, such as Kafka. A cluster has one *primary proxy*, to which clients connect first, and one *server
+proxy* for each server.
 
 `ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists them, so that other peers
 know the impact of losing this node.
@@ -65,9 +66,9 @@ class ProxyManager:
         Args:
             data_dir: The peer's data directory.
             control: The client of the proxy process.
-            in_use: Returns whether a run uses a target such as `proxy:payments`.
+            in_use: Returns whether a running experiment uses a target such as `proxy:payments`.
             on_change: Called when a proxy is added or removed.
-            forbidden_ports: The peer's own ports, which are passed on to `ClusterSpec`.
+            forbidden_ports: The peer's own ports, to which a cluster's proxies must not forward.
 
         Raises:
             DataCorrupt: If the file of proxies is damaged.
@@ -79,7 +80,7 @@ class ProxyManager:
         self._in_use = in_use
         self._on_change = on_change
         self._configs: dict[str, ProxyConfig] = self._read()
-        self._unavailable: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
+        self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
         self._sockets: dict[str, HasFileno] = {}
         self._lock = asyncio.Lock()
 
@@ -94,7 +95,7 @@ class ProxyManager:
         return [
             f"the proxy {name} is not listening: free its port and restart the peer, "
             f"or run `raftchaos proxy remove {name}`"
-            for name in self._unavailable
+            for name in self._unavailable_configs
         ]
 
     def clusters(self) -> dict[str, tuple[str, ...]]:
@@ -124,7 +125,7 @@ class ProxyManager:
         """
         configured_names = set()
         async with self._lock:
-            inherited = await self._control.take_sockets()
+            inherited_sockets = await self._control.take_sockets()
             try:
                 for name, listen, upstream, *options in configured:
                     tls_field_count = len(TlsFiles._fields)
@@ -133,36 +134,40 @@ class ProxyManager:
                     config = ProxyConfig(name, listen, listen, upstream, *files, cluster=cluster)
                     await asyncio.to_thread(validate_proxy, config)
                     configured_names.add(name)
-                    await self._configure(config, inherited)
+                    await self._configure(config, inherited_sockets)
                 if len(self.names()) > limits.MAX_PROXIES:
                     raise UsageError(f"found {len(self.names())} proxies, but at most {limits.MAX_PROXIES} are allowed")
                 if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
                     raise UsageError(f"the proxy name {duplicates[0]} is also used for a part of a cluster")
                 for name in sorted(self._configs):
                     try:
-                        await self._start(self._configs[name], inherited)
+                        await self._start(self._configs[name], inherited_sockets)
                     except HostEnvironmentError as error:
                         if name in configured_names:
                             raise
-                        self._unavailable[name] = self._configs.pop(name)
+                        self._unavailable_configs[name] = self._configs.pop(name)
                         log.warning("%s; %s", self.problems()[-1], error)
             finally:
-                for name, sock in inherited.items():  # The unclaimed sockets belong to removed proxies.
+                for name, sock in inherited_sockets.items():  # The unclaimed sockets belong to removed proxies.
                     sock.close()
                     if name not in self._sockets:
                         await self._control.remove_proxy(name)
             await self._write()
 
-    async def _configure(self, configured: ProxyConfig, inherited: Collection[str]) -> None:
+    async def _configure(self, new_config: ProxyConfig, inherited_names: Collection[str]) -> None:
         """Replace a stored proxy with the configured one if they differ."""
-        stored = self._configs.get(configured.name)
-        if stored is not None and replace(stored, listen=configured.listen) == configured:
+        stored_config = self._configs.get(new_config.name)
+        if stored_config is not None and replace(stored_config, listen=new_config.listen) == new_config:
             return
-        if stored is not None and stored.name in inherited and (stored.cluster or configured.cluster):
-            await self._stop(stored)
-        if stored is None or stored.upstream != configured.upstream:
-            await self._forget_servers(configured)
-        self._configs[configured.name] = configured
+        if (
+            stored_config is not None
+            and stored_config.name in inherited_names
+            and (stored_config.cluster or new_config.cluster)
+        ):
+            await self._stop(stored_config)
+        if stored_config is None or stored_config.upstream != new_config.upstream:
+            await self._forget_servers(new_config)
+        self._configs[new_config.name] = new_config
 
     async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether these addresses differ from the proxy's, after resolving `listen`.
@@ -184,7 +189,7 @@ class ProxyManager:
 
         Args:
             files: The fields of `TlsFiles`. The files are reloaded whenever they change.
-            called: The proxy's name in the toxiproxy API.
+            called: The name by which the proxy is called in the toxiproxy-compatible API.
             cluster: The host and port range for the server proxies, or empty for a single server.
             keep: If false, the proxy is not written to disk until the next `save`.
 
@@ -194,45 +199,46 @@ class ProxyManager:
             Refused: If the node would exceed `limits.MAX_PROXIES`.
             HostEnvironmentError: If the proxy cannot listen on the address.
         """
-        requested = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
+        requested_config = ProxyConfig(name, listen, listen, upstream, *TlsFiles(*files), called, cluster=cluster)
         if any(files) or upstream.startswith(HTTPS_PREFIX):
-            await asyncio.to_thread(validate_proxy, requested)
+            await asyncio.to_thread(validate_proxy, requested_config)
         else:  # No file is read, so a thread would cost more than the validation.
-            validate_proxy(requested)
+            validate_proxy(requested_config)
         async with self._lock:
-            stored = self._configs.get(name)
-            if stored is not None:
-                if self.matches(name, listen, upstream) and (stored.tls_files, stored.cluster) == (
-                    requested.tls_files,
-                    cluster,
-                ):
-                    return stored
+            stored_config = self._configs.get(name)
+            if stored_config is not None:
+                has_same_options = (
+                    stored_config.tls_files == requested_config.tls_files and stored_config.cluster == cluster
+                )
+                if self.matches(name, listen, upstream) and has_same_options:
+                    return stored_config
                 raise Conflict(
-                    f"the proxy {name} already exists: it listens on {stored.listen} and relays to {stored.upstream}"
+                    f"the proxy {name} already exists: it listens on {stored_config.listen} "
+                    f"and relays to {stored_config.upstream}"
                 )
             names = self.names()
-            if duplicates := [new_name for new_name in (name, *requested.server_proxies) if new_name in names]:
+            if duplicates := [new_name for new_name in (name, *requested_config.server_proxies) if new_name in names]:
                 raise Conflict(
                     f"the proxy {duplicates[0]} already exists (the proxies for a cluster's servers are named "
                     "NAME-1, NAME-2 and so on)"
                 )
-            if len(names) + len(requested.server_proxies) >= limits.MAX_PROXIES:
+            if len(names) + len(requested_config.server_proxies) >= limits.MAX_PROXIES:
                 raise Refused(f"this node already has {len(names)} proxies; the maximum is {limits.MAX_PROXIES}")
-            self._unavailable.pop(name, None)
-            await self._forget_servers(requested)
-            self._configs[name] = requested
+            self._unavailable_configs.pop(name, None)
+            await self._forget_servers(requested_config)
+            self._configs[name] = requested_config
             try:
                 await self._start(self._configs[name], {})
                 if keep:
                     await self._write()
             except RaftchaosError:
                 with contextlib.suppress(RaftchaosError):
-                    await self._stop(requested)
+                    await self._stop(requested_config)
                 self._drop(name)
                 raise
-            stored = self._configs[name]
+            stored_config = self._configs[name]
         self._on_change()
-        return stored
+        return stored_config
 
     async def save(self) -> None:
         """Write all proxies to disk. Raises `HostEnvironmentError`."""
@@ -240,9 +246,9 @@ class ProxyManager:
             await self._write()
 
     async def change(self, name: str, listen: str, upstream: str) -> ProxyConfig:
-        """Change a proxy's addresses for the toxiproxy API, which owns the proxy from then on.
+        """Change a proxy's addresses at the request of the toxiproxy-compatible API.
 
-        The proxy's connections and faults end.
+        From then on, the proxy counts as created through that API. Its connections are closed and its faults end.
 
         Raises:
             NotFound: If there is no such proxy.
@@ -252,9 +258,11 @@ class ProxyManager:
         async with self._lock:
             previous = self._require(name)
             await asyncio.to_thread(validate_proxy, replace(previous, listen=listen, upstream=upstream))
-            requested_listen, actual_listen = (
-                (previous.requested_listen, previous.listen) if listen == previous.listen else (listen, listen)
-            )
+            if listen == previous.listen:
+                requested_listen = previous.requested_listen
+                actual_listen = previous.listen
+            else:
+                requested_listen = actual_listen = listen
             await self._stop_or_restore(previous)
             self._drop(name)  # Close first, because the new address may be another spelling of the old one.
             self._configs[name] = replace(
@@ -278,7 +286,8 @@ class ProxyManager:
     def _require(self, name: str) -> ProxyConfig:
         if primaries := [primary for primary, server_proxies in self.clusters().items() if name in server_proxies]:
             raise Refused(
-                f"the proxy {name} is a part of the cluster {primaries[0]}", hint=f"name {primaries[0]} instead"
+                f"the proxy {name} is a part of the cluster {primaries[0]}",
+                hint=f"specify the proxy {primaries[0]} instead",
             )
         if name not in self._configs:
             names = ", ".join(self.names()) or "none"
@@ -286,9 +295,9 @@ class ProxyManager:
         return self._configs[name]
 
     async def remove(self, name: str) -> None:
-        """Stop and delete a proxy. Raises `NotFound`, or `Refused` while a run uses it."""
+        """Stop and delete a proxy. Raises `NotFound`, or `Refused` while an experiment uses it."""
         async with self._lock:
-            if self._unavailable.pop(name, None):
+            if self._unavailable_configs.pop(name, None):
                 await self._write()
                 return
             config = self._require(name)
@@ -364,7 +373,7 @@ class ProxyManager:
 
     # ---- Sockets
 
-    async def _start(self, config: ProxyConfig, inherited: dict[str, HasFileno]) -> None:
+    async def _start(self, config: ProxyConfig, inherited_sockets: dict[str, HasFileno]) -> None:
         addresses = {
             config.name: (config.listen, config.requested_listen),
             **{name: (address, address) for name, address in config.server_proxies.items()},
@@ -372,9 +381,9 @@ class ProxyManager:
         sockets: dict[str, HasFileno] = {}
         # Open all ports or none, so that no client is sent to another program.
         with contextlib.ExitStack() as stack:
-            for name, (listen, requested) in addresses.items():
+            for name, (listen, requested_listen) in addresses.items():
                 sockets[name] = await call_resolving(
-                    listen, _reopen_listener, listen, requested, inherited.pop(name, None)
+                    listen, _reopen_listener, listen, requested_listen, inherited_sockets.pop(name, None)
                 )
                 stack.callback(sockets[name].close)
             stack.pop_all()
@@ -403,7 +412,11 @@ class ProxyManager:
             await self._control.remove_proxy(name)
 
     async def _stop_or_restore(self, config: ProxyConfig) -> None:
-        """Stop a proxy. If the proxy process does not answer, re-add the proxy so that the next process serves it."""
+        """Stop a proxy.
+
+        If the proxy process does not answer, add the proxy again and re-raise the error. The proxy process then serves
+        the proxy again after its restart.
+        """
         try:
             await self._stop(config)
         except RaftchaosError:
@@ -431,27 +444,27 @@ class ProxyManager:
         return {config.name: config for config in read_record(self._file, formats.PROXIES, list[ProxyConfig]) or ()}
 
     async def _write(self) -> None:
-        configs = [*(self._configs[name] for name in sorted(self._configs)), *self._unavailable.values()]
+        configs = [*(self._configs[name] for name in sorted(self._configs)), *self._unavailable_configs.values()]
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
 
 
-def _reopen_listener(listen: str, requested: str, inherited: HasFileno | None) -> HasFileno:
+def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFileno | None) -> HasFileno:
     """Return a socket that listens on a proxy's previous address, reusing the inherited socket if it matches.
 
     If the address is unavailable, fall back to the requested one, which may let the kernel choose another port.
     """
-    if inherited is not None:
-        if bound_address(inherited) == listen or bound_address(inherited) == format_socket_address(
+    if inherited_socket is not None:
+        if bound_address(inherited_socket) == listen or bound_address(inherited_socket) == format_socket_address(
             resolve_listen_address(listen)[1]
         ):
-            return inherited
-        inherited.close()
+            return inherited_socket
+        inherited_socket.close()
     try:
         return listen_on(listen)
     except HostEnvironmentError:
-        if requested == listen:
+        if requested_listen == listen:
             raise
-    return listen_on(requested)
+    return listen_on(requested_listen)
 
 
 class ProxyUsageTracker:
@@ -463,14 +476,14 @@ class ProxyUsageTracker:
     def __init__(self, on_change: Callable[[], None]) -> None:
         """Create the tracker. `on_change` is called whenever `names` changes."""
         self._on_change = on_change
-        self._current: frozenset[str] = frozenset()
-        self._previous: frozenset[str] = frozenset()
+        self._names_in_current_window: frozenset[str] = frozenset()
+        self._names_in_previous_window: frozenset[str] = frozenset()
         self._window = 0
 
     @property
     def names(self) -> list[str]:
         """The sorted names of the proxies that have had traffic recently."""
-        return sorted(self._current | self._previous)
+        return sorted(self._names_in_current_window | self._names_in_previous_window)
 
     def on_bucket(self, bucket: bytes) -> None:
         """Record one second of proxy traffic."""
@@ -478,8 +491,8 @@ class ProxyUsageTracker:
         traffic = BucketArrivals.decode(bucket)
         if traffic.at // _USAGE_WINDOW_SECONDS != self._window:
             self._window = traffic.at // _USAGE_WINDOW_SECONDS
-            self._previous = self._current
-            self._current = frozenset()
-        self._current |= {name for name, counts in traffic.arrivals.items() if any(counts)}
+            self._names_in_previous_window = self._names_in_current_window
+            self._names_in_current_window = frozenset()
+        self._names_in_current_window |= {name for name, counts in traffic.arrivals.items() if any(counts)}
         if self.names != previous_names:
             self._on_change()

@@ -1,13 +1,16 @@
 """Decides what this node must do, by comparing the desired runs in the replicated state with its local runs.
 
-`reconcile` is a pure function from a `View` to a `Decision`. The agent carries out the actions of the decision.
+A *run* is one step of a task on one node. A planned run names a node or is *offered* to any node. A node requests the
+run, the cluster *grants* it, and the node then injects its faults. A run is *live* from its grant until its end. Its
+*effects* are counters of what its faults affected.
 
-A planned run names a node or is *offered* to any node. A node requests the run, the cluster *grants* it, and the node
-then injects its faults. A grant is valid only during the lease epoch in which the node first saw it.
+Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
+identifies one uninterrupted lease. A grant is valid only during the epoch in which the node first saw it. A *halt* is
+an emergency stop, an *incarnation* is one start of the peer, and the *undo journal* is the file that records how to
+revert each fault.
 
-A *run* is one step of a task on one node. An *epoch* identifies one uninterrupted lease from the leader, and an
-*incarnation* is one start of the peer. The rules for runs are model-checked, and each is implemented exactly once in
-this module.
+`reconcile` is a pure function from a `View` to a `Decision`. The agent carries out the actions of the decision. The
+rules for runs are model-checked, and each is implemented exactly once in this module.
 """
 
 from __future__ import annotations
@@ -70,7 +73,7 @@ class ReportFinished:
 
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """Delete the local records of a run whose end the cluster knows."""
+    """Delete the local records of a run, because the cluster already knows how the run ended."""
 
     run: RunId
 
@@ -84,7 +87,7 @@ class View:
 
     node: str
     incarnation: int
-    registered: Node | None
+    registry_entry: Node | None
     """This node's registry entry, or None if the entry does not belong to this incarnation."""
     state: ClusterState
     now: float
@@ -103,13 +106,13 @@ class View:
     stopping: bool = False
     """Whether the peer is shutting down."""
     local_runs: Mapping[RunId, LocalRun] = field(default_factory=dict)
-    reverted: Mapping[str, Effects] = field(default_factory=dict)
+    reverted_runs: Mapping[str, Effects] = field(default_factory=dict)
     """The runs that the undo journal marks as reverted, with their effects."""
     one_shot_injected: Mapping[str, bool] = field(default_factory=dict)
     """The runs whose faults act only once, and whether each was certainly (True) or possibly (False) injected."""
-    ended_early: Mapping[str, str] = field(default_factory=dict)
+    early_end_reasons: Mapping[str, str] = field(default_factory=dict)
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
-    unfinished: frozenset[str] = frozenset()
+    unfinished_runs: frozenset[str] = frozenset()
     """The runs that have an open record in the undo journal."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
     """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease has ended."""
@@ -189,7 +192,7 @@ def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
 def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     if view.is_halting:
         yield Revert(local.id, RunStatus.INTERRUPTED, view.halt_reason)
-    elif str(local.id) in view.reverted or not view.has_lease or local.lease_epoch != view.lease_epoch:
+    elif str(local.id) in view.reverted_runs or not view.has_lease or local.lease_epoch != view.lease_epoch:
         # If the undo journal marks the run as reverted, the reaper (the watchdog process) has reverted the run because
         # the lease expired.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
@@ -200,8 +203,8 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
         yield Revert(local.id, RunStatus.INTERRUPTED, reason)
     elif desired.status is RunStatus.REVERTING:
         yield Revert(local.id, RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL))
-    elif str(local.id) in view.ended_early:
-        cause = view.ended_early[str(local.id)]
+    elif str(local.id) in view.early_end_reasons:
+        cause = view.early_end_reasons[str(local.id)]
         yield Revert(
             local.id, RunStatus.INTERRUPTED if cause == run_reasons.TARGET_REPLACED else RunStatus.FAILED, cause
         )
@@ -214,8 +217,9 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
 def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     """Yield the actions for an active run whose faults cannot be reverted.
 
-    Such a run is never repeated, so it counts as done even if it ends early. It is interrupted only by a shutdown,
-    after which the peer can no longer watch its targets.
+    Such a run only watches its targets until they recover, and `Revert` merely ends it. It must never be repeated, so
+    it counts as done even if it ends early. Only a shutdown interrupts it, because the peer can then no longer watch
+    the targets.
     """
     is_desired = (
         desired is not None and desired.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _is_own_run(view, desired)
@@ -225,7 +229,7 @@ def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) ->
     elif (
         view.is_halting
         or (view.log_replayed and not is_desired)
-        or str(local.id) in view.ended_early
+        or str(local.id) in view.early_end_reasons
         or view.now - local.started_at >= local.duration_seconds
     ):
         yield Revert(local.id, RunStatus.DONE)
@@ -268,23 +272,23 @@ def _reconcile_desired(
 def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]) -> Iterator[Action]:
     """Yield the actions for a live run that is assigned to this node but has no `LocalRun`."""
     run_id = str(run.id)
-    if not view.earlier_faults_reverted or run_id in view.unfinished:
+    if not view.earlier_faults_reverted or run_id in view.unfinished_runs:
         return
-    effects = view.reverted.get(run_id, ())
+    effects = view.reverted_runs.get(run_id, ())
     if run_id in view.one_shot_injected:
-        injected = view.one_shot_injected[run_id]
-        status = RunStatus.DONE if injected else RunStatus.FAILED
-        yield ReportFinished(run.id, status, "" if injected else run_reasons.ONE_SHOT_OUTCOME_UNKNOWN, effects)
+        was_injected = view.one_shot_injected[run_id]
+        status = RunStatus.DONE if was_injected else RunStatus.FAILED
+        yield ReportFinished(run.id, status, "" if was_injected else run_reasons.ONE_SHOT_OUTCOME_UNKNOWN, effects)
     elif run.incarnation != view.incarnation:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.RESTART), effects)
-    elif run.status is not RunStatus.GRANTED or run_id in view.reverted:
+    elif run.status is not RunStatus.GRANTED or run_id in view.reverted_runs:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, run.reason or str(InterruptReason.LEASE), effects)
     elif view.is_halting:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, view.halt_reason)
     elif grant_epochs.get(run.id, EXPIRED_EPOCH) == EXPIRED_EPOCH:
         yield ReportFinished(run.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif (
-        view.registered is not None
+        view.registry_entry is not None
         and view.executor_ready
         and view.lease_seconds_left > limits.MIN_LEASE_TO_INJECT
         and _are_targets_free(view, run)
@@ -293,7 +297,7 @@ def _reconcile_untracked(view: View, run: Run, grant_epochs: Mapping[RunId, int]
 
 
 def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> bool:
-    if view.registered is None or not view.registered.schedulable or view.is_halting:
+    if view.registry_entry is None or not view.registry_entry.schedulable or view.is_halting:
         return False
     if (
         not (view.earlier_faults_reverted and view.executor_ready)
@@ -311,10 +315,10 @@ def _may_request(view: View, run: Run, offered_at: Mapping[RunId, float]) -> boo
 
 
 def _has_run_of_step(view: View, offer: Run) -> bool:
-    """Return whether this node has, or has completed, a run of the offered step. A node takes only one."""
-    step_key = offer.id[:3]  # The task, the iteration and the step.
+    """Return whether this node has a live or completed run of the offered step. Each node runs a step only once."""
+    step_key = (offer.id.task, offer.id.iteration, offer.id.step)
     return any(
-        run.id[:3] == step_key
+        (run.id.task, run.id.iteration, run.id.step) == step_key
         and run.node == view.node
         and (run.live or run.status in (RunStatus.SUCCEEDED, RunStatus.DONE))
         for run in view.state.runs.values()
@@ -322,7 +326,10 @@ def _has_run_of_step(view: View, offer: Run) -> bool:
 
 
 def _are_targets_free(view: View, run: Run) -> bool:
-    """Return whether the run's targets are free of possibly active faults with the same type and matcher."""
+    """Return whether no conflicting fault may be active on the run's targets.
+
+    Two faults conflict if they have the same type and select the same traffic.
+    """
     fault_types = fault_keys(view.state, run)
     busy_targets = {
         target

@@ -30,9 +30,10 @@ class Registration:
         Args:
             peer: The context of this peer.
             describe: Returns the current description of the node.
-            clean: Returns whether the previous reaper (the watchdog process that reverts faults) has exited, the undo
-                journal has no open record, and the cluster knows how the previous runs ended. Registering earlier would
-                declare faults reverted that may still be active.
+            clean: Returns whether the previous start has been cleaned up: its reaper (the watchdog process that reverts
+                faults) has exited, all its faults are reverted, and the cluster knows how they ended. The registration
+                waits for this, because the cluster takes a registration as proof that the node's earlier faults are
+                reverted.
         """
         self._peer = peer
         self._describe = describe
@@ -65,19 +66,21 @@ class Registration:
         """
         while not self._is_clean():  # noqa: ASYNC110 - no event signals the exit of the previous reaper
             await asyncio.sleep(limits.OLD_REAPER_POLL_INTERVAL)
-        node = self._describe()
-        raise_for_result(await self._propose(node))
+        register_command = self._describe()
+        raise_for_result(await self._propose(register_command))
         self._registered.set()
-        published = UpdateProxies(node.name, node.incarnation, node.proxies)
+        last_update = UpdateProxies(register_command.name, register_command.incarnation, register_command.proxies)
         while True:
-            update = replace(published, proxies=self._describe().proxies, recently_used_proxies=self.proxy_usage.names)
-            if update != published:
+            update = replace(
+                last_update, proxies=self._describe().proxies, recently_used_proxies=self.proxy_usage.names
+            )
+            if update != last_update:
                 result = await self._propose(update)
                 if not result.get("ok"):  # The node has been removed, so its proxies no longer matter.
                     LOGGER.warning(
                         "cannot update the proxies of %s in the registry: %s", update.name, result.get("error")
                     )
-                published = update
+                last_update = update
                 continue
             await self._proxies_dirty.wait()
             self._proxies_dirty.clear()
@@ -85,8 +88,8 @@ class Registration:
     async def _propose(self, command: Command) -> Mapping[str, Any]:
         """Propose a command until it is answered, and return the result.
 
-        Retries keep the request ID, so the command is applied only once. The next command waits for this answer, so a
-        delayed duplicate never overwrites a newer one.
+        Retries keep the request ID, so the command is applied only once. The next command is proposed only after this
+        one has been answered, so a delayed duplicate never overwrites a newer command.
         """
         request_id = self._peer.request_ids.next()
         encoded = encode(command)

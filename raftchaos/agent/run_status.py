@@ -1,8 +1,12 @@
 """The status of the runs on this node, and its reporting to the cluster.
 
-A `LocalRun` is the actual state of a run, as opposed to the desired state in the log. Only the agent modifies it.
+A *run* is one step of a task on one node. A `LocalRun` is the actual state of a run, as opposed to the desired state in
+the replicated log. Only the agent, the node's reconciliation loop, modifies a `LocalRun`.
 
 `RunReporter` limits the rate of proposals about runs, and makes their retries idempotent.
+
+Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
+identifies one uninterrupted lease.
 """
 
 from __future__ import annotations
@@ -21,14 +25,14 @@ from raftchaos.model.state.runs import Effect, RunId, RunStatus
 log = logging.getLogger(__name__)
 
 EXPIRED_EPOCH = -1
-"""The lease epoch of a grant that may no longer be injected."""
+"""A placeholder for the epoch of a lease that has ended. A run that was permitted under it may no longer start."""
 
 
 class LocalRunPhase(StrEnum):
     """The stage of a run's life cycle on this node."""
 
     STARTING = "starting"
-    """The run's undo record is being written and its faults are being injected."""
+    """The run's faults are being injected, after a record of how to revert them has been written."""
     ACTIVE = "on"
     REVERTING = "reverting"
     REVERTED = "off"
@@ -37,7 +41,7 @@ class LocalRunPhase(StrEnum):
 
 @dataclass(slots=True)
 class LocalRun:
-    """A run that this incarnation of the peer has started."""
+    """A run that this process has started."""
 
     id: RunId
     targets: tuple[str, ...]
@@ -53,6 +57,7 @@ class LocalRun:
     """The final status, which is set when reverting begins."""
     reason: str = ""
     effects: tuple[Effect, ...] = field(default_factory=tuple)
+    """Counters of what each fault has affected, such as requests."""
     stuck: bool = False
     """Whether reverting has kept failing for `limits.REVERT_FAILURE_TIMEOUT` seconds. It is still being retried."""
     problem: str = ""
@@ -65,7 +70,7 @@ class LocalRun:
     irreversible: bool = False
     """Whether the faults act once and leave nothing to revert.
 
-    Such a run needs no lease, and lasts until its targets serve again.
+    Such a run needs no lease, and lasts until its targets have recovered.
     """
 
     @property
@@ -80,7 +85,7 @@ class _ProposalState:
 
     due_at: float = 0.0
     in_flight: bool = False
-    unanswered: dict[bytes, str] = field(default_factory=dict)
+    unanswered_request_ids: dict[bytes, str] = field(default_factory=dict)
     """The request IDs of proposals with an unknown outcome. A retry reuses its ID, so it is applied only once."""
 
 
@@ -120,17 +125,17 @@ class RunReporter:
         """
         proposal = self._proposals[(run, command.kind)]
         encoded = encode(command)
-        request_id = proposal.unanswered.get(encoded) or self._peer.request_ids.next()
+        request_id = proposal.unanswered_request_ids.get(encoded) or self._peer.request_ids.next()
         try:
             outcome = await self._peer.log.propose(request_id, encoded)
         except OutcomeUnknown:
-            proposal.unanswered[encoded] = request_id
+            proposal.unanswered_request_ids[encoded] = request_id
             return None
         except (NoQuorum, Busy) as error:
             log.debug("no response to %s of %s yet: %s", command.kind, run, error)
             return None
         else:
-            proposal.unanswered.pop(encoded, None)
+            proposal.unanswered_request_ids.pop(encoded, None)
             if not outcome.result.get("ok"):
                 log.debug("%s of %s was declined: %s", command.kind, run, outcome.result)
             return outcome.result
@@ -138,6 +143,7 @@ class RunReporter:
             self.end(run, type(command), interval)
 
     def keep_only(self, runs: set[RunId]) -> None:
-        """Forget all other runs, except for proposals that are in flight."""
-        for key in [key for key, proposal in self._proposals.items() if key[0] not in runs and not proposal.in_flight]:
-            del self._proposals[key]
+        """Forget the proposals about all runs that are not in `runs`, except for proposals that are in flight."""
+        for (run, kind), proposal in list(self._proposals.items()):
+            if run not in runs and not proposal.in_flight:
+                del self._proposals[run, kind]

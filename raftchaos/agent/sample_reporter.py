@@ -1,9 +1,14 @@
 """Collects samples on this node while tasks run, and delivers them reliably to the leader.
 
-`SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of its proxies,
-which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the requests
-that arrive at proxies, and the anomalies that the *analyst*, a child process, detects. The leader evaluates all
-samples.
+A *task* is an accepted experiment. A *probe* is a repeated check of a service, and a *sample* holds the results of one
+short interval. A *load* is a stream of requests that raftchaos sends at a constant rate, and a *write audit* checks
+that the load's confirmed writes can still be read after the faults. An *assertion* is a further condition that a task
+must meet.
+
+`SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of the node's
+proxies, which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the
+requests that arrive at proxies, and the anomalies that the *analyst*, a child process, detects. The leader evaluates
+all samples.
 
 Samples are numbered, kept until no task is left, and resent until acknowledged; a new leader gets them all.
 """
@@ -70,16 +75,16 @@ class AssertionSampler:
         self._bucket_times = BucketClock(PROXY_BUCKET_LAG_MS)
         self._proxy_by_assertion: dict[tuple[str, int], str] = {}
         self._task_by_assertion: dict[tuple[str, int], Task] = {}  # Only assertions about anomalies.
-        self._last_examined = 0.0
+        self._last_analyzed_until = 0.0
 
-    def update_tasks(self, tasks: Iterable[Task], recent: Iterable[tuple[int, bytes]]) -> Iterator[TaskSample]:
+    def update_tasks(self, tasks: Iterable[Task], recent_buckets: Iterable[tuple[int, bytes]]) -> Iterator[TaskSample]:
         """Set the unfinished tasks, and return the samples of the last minute for assertions that are new.
 
         Args:
             tasks: All unfinished tasks.
             recent: The traffic buckets of the last minute, each with its time in milliseconds.
         """
-        previous = self._proxy_by_assertion
+        previous_assertions = self._proxy_by_assertion
         self._proxy_by_assertion = {}
         self._task_by_assertion = {}
         for task in tasks:
@@ -88,10 +93,14 @@ class AssertionSampler:
                     self._proxy_by_assertion[task.id, index] = assertion.subject
                 elif assertion.kind is AssertionKind.ANOMALIES:
                     self._task_by_assertion[task.id, index] = task
-        added = {key: proxy for key, proxy in self._proxy_by_assertion.items() if key not in previous}
-        if not added:
+        new_assertions = {
+            key: proxy for key, proxy in self._proxy_by_assertion.items() if key not in previous_assertions
+        }
+        if not new_assertions:
             return iter(())
-        return chain.from_iterable(self._arrival_samples(now_ms, bucket, added) for now_ms, bucket in recent)
+        return chain.from_iterable(
+            self._arrival_samples(now_ms, bucket, new_assertions) for now_ms, bucket in recent_buckets
+        )
 
     def on_bucket(self, now_ms: int, bucket: bytes) -> Iterator[TaskSample]:
         """Yield the samples for a traffic bucket and any new analyst report. Raises `UsageError` for a bad bucket."""
@@ -112,16 +121,17 @@ class AssertionSampler:
     def _anomaly_samples(self) -> Iterator[TaskSample]:
         """Yield a sample per anomaly assertion, once for each minute that the analyst has examined."""
         report = self._latest_report()
-        if report.analyzed_until == self._last_examined:
+        if report.analyzed_until == self._last_analyzed_until:
             return
-        self._last_examined = report.analyzed_until
+        self._last_analyzed_until = report.analyzed_until
         at_ms = int(1000 * report.analyzed_until) + self._bucket_times.offset_ms
         for (task_id, index), task in self._task_by_assertion.items():
-            start_minute = (
-                (task.started_ms - self._bucket_times.offset_ms) / 1000 // _SECONDS_PER_MINUTE * _SECONDS_PER_MINUTE
-            )
+            started_seconds = (task.started_ms - self._bucket_times.offset_ms) / 1000
+            start_of_minute = started_seconds // _SECONDS_PER_MINUTE * _SECONDS_PER_MINUTE
             anomalies = [
-                text for opened, text in report.unexplained_incidents if task.started_ms and opened >= start_minute
+                description
+                for opened_at, description in report.unexplained_incidents
+                if task.started_ms and opened_at >= start_of_minute
             ]
             failure = UnexplainedAnomaly(anomalies[0]) if anomalies else None
             yield TaskSample(task_id, AssertionSource(index), ProbeSample(at_ms, ((1, len(anomalies)),), failure))
@@ -170,7 +180,7 @@ class SampleReporter:
         self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
         self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
         self._health_thresholds: dict[tuple[str, int], float] = {}
-        self._health_number = 0
+        self._last_health_reading_number = 0
         self._baseline_buckets: deque[tuple[int, bytes]] = deque(maxlen=_BASELINE_BUCKETS)
         self._wake = asyncio.Event()
         peer.bus.register(SampleAck, self._on_ack)
@@ -187,19 +197,17 @@ class SampleReporter:
             return
         self._baseline_buckets.clear()  # Traffic under faults is no baseline for the next task.
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
-        self._add(
-            "",
-            ClientTrafficSource(),
-            replace(client_sample, counts=(*client_sample.counts, (BucketArrivals.decode(bucket).open_connections, 0))),
-        )
+        # Counts are (total, bad) pairs. An extra pair carries the number of open connections.
+        counts = (*client_sample.counts, (BucketArrivals.decode(bucket).open_connections, 0))
+        self._add("", ClientTrafficSource(), replace(client_sample, counts=counts))  # "" means no particular task.
         for (task_id, index), probe in self._traffic_probes.items():
             if probe.parameters.load is None:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
         for sample in self._assertion_sampler.on_bucket(now_ms, bucket):
             self._append(sample)
         health_sample = self._latest_health()
-        if health_sample.number != self._health_number:
-            self._health_number = health_sample.number
+        if health_sample.number != self._last_health_reading_number:
+            self._last_health_reading_number = health_sample.number
             for (task_id, index), threshold in self._health_thresholds.items():
                 self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_sample, threshold))
 
@@ -221,8 +229,11 @@ class SampleReporter:
         """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
         task_id, _, load_index = key.rpartition("/")
         if (task := self._peer.state.tasks.get(task_id)) is not None:
-            claims = [(assertion.kind, assertion.subject) for assertion in task.orchestration.assertions]
-            assertion_index = claims.index((AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name))
+            kinds_and_subjects = [(assertion.kind, assertion.subject) for assertion in task.orchestration.assertions]
+            # `LEDGER` is the name of a write audit in experiment documents.
+            assertion_index = kinds_and_subjects.index(
+                (AssertionKind.LEDGER, task.orchestration.load[int(load_index)].name)
+            )
             self._add(
                 task_id,
                 AssertionSource(assertion_index),
@@ -267,7 +278,7 @@ class SampleReporter:
         probes: dict[str, ResolvedProbe] = {}
         loads: dict[str, ResolvedLoad] = {}
         write_audits: dict[str, WriteAuditRequest] = {}
-        previous = self._traffic_probes
+        previous_traffic_probes = self._traffic_probes
         self._traffic_probes = {}
         self._health_thresholds = {}
         self._probe_sources = {}
@@ -275,17 +286,12 @@ class SampleReporter:
             task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
         }
         for task_id, task in self._tasks.items():
-            for index, (probe, nodes) in enumerate(
-                zip(
-                    task.orchestration.steady_state,
-                    self._probe_assignment.nodes_by_probe(task, state.nodes),
-                    strict=True,
-                )
-            ):
+            nodes_by_probe = self._probe_assignment.nodes_by_probe(task, state.nodes)
+            for index, (probe, nodes) in enumerate(zip(task.orchestration.steady_state, nodes_by_probe, strict=True)):
                 if probe.type == traffic.PROBE.type:
-                    self._traffic_probes[task_id, index] = previous.get((task_id, index)) or self._start_traffic_probe(
-                        task_id, index, probe
-                    )
+                    self._traffic_probes[task_id, index] = previous_traffic_probes.get(
+                        (task_id, index)
+                    ) or self._start_traffic_probe(task_id, index, probe)
                 elif self._peer.name not in nodes:
                     continue
                 elif probe.type == health.PROBE.type:
@@ -328,9 +334,8 @@ class SampleReporter:
         """Send new samples to the leader, and resend unacknowledged ones, until cancelled."""
         while True:
             self._send()
-            await wait_for_event(
-                self._wake, _ACK_TIMEOUT_SECONDS if self._acked_number < self._last_number and self._samples else None
-            )
+            awaits_ack = self._acked_number < self._last_number and bool(self._samples)
+            await wait_for_event(self._wake, _ACK_TIMEOUT_SECONDS if awaits_ack else None)
             self._wake.clear()
 
     def _send(self) -> None:
@@ -343,11 +348,13 @@ class SampleReporter:
             self._acked_number < self._sent_number and now - self._sent_at < _ACK_TIMEOUT_SECONDS
         ):
             return  # Newer samples must not overtake a batch that may have been lost.
-        oldest = self._last_number - len(self._samples) + 1
-        first = max(self._acked_number + 1, oldest)
-        batch = tuple(islice(self._samples, first - oldest, first - oldest + _MAX_SAMPLES_PER_MESSAGE))
-        if batch and self._peer.bus.send(status.leader, SampleBatch(self._peer.incarnation, first, batch)):
-            self._sent_number = first + len(batch) - 1
+        oldest_number = self._last_number - len(self._samples) + 1
+        first_number = max(self._acked_number + 1, oldest_number)
+        batch = tuple(
+            islice(self._samples, first_number - oldest_number, first_number - oldest_number + _MAX_SAMPLES_PER_MESSAGE)
+        )
+        if batch and self._peer.bus.send(status.leader, SampleBatch(self._peer.incarnation, first_number, batch)):
+            self._sent_number = first_number + len(batch) - 1
             self._sent_at = now
 
     def _on_ack(self, sender: str, message: SampleAck) -> None:

@@ -1,4 +1,7 @@
-"""The cron scheduler, which starts the tasks of schedules when they are due."""
+"""The cron scheduler, which starts the tasks of schedules when they are due.
+
+A *schedule* starts a *task*, one execution of its experiment, at recurring times. Each such time is a *firing*.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ LOGGER = logging.getLogger(__name__)
 
 
 class Scheduler:
-    """Fires schedules while this peer leads. The log orders firings, so a new leader starts nothing twice."""
+    """Fires schedules while this peer leads.
+
+    Each firing is recorded in the replicated log, so a new leader never repeats one.
+    """
 
     def __init__(
         self,
@@ -35,7 +41,7 @@ class Scheduler:
         self._peer = peer
         self._acting = acting
         self._resolve_pods = resolve_pods
-        self._logged_unreadable: dict[str, ScheduleTiming] = {}  # By schedule name, to log each problem only once.
+        self._logged_invalid_timings: dict[str, ScheduleTiming] = {}  # By schedule name, to log each problem only once.
         self._logged_pod_failures: dict[str, int] = {}  # The due time, by schedule name, for the same purpose.
         self._wake = watch_state(peer, lambda state: state.schedules)
 
@@ -43,16 +49,18 @@ class Scheduler:
         """Fire due schedules until cancelled."""
         while True:
             now_ms = self._now_ms()
-            active = [schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended]
+            active_schedules = [
+                schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended
+            ]
             if self._acting():
-                for schedule in active:
+                for schedule in active_schedules:
                     if _was_planned_in_future(schedule, now_ms) or 0 < schedule.next_due_ms <= now_ms:
                         await self._fire(schedule)
-            delays_ms = (schedule.next_due_ms - self._now_ms() for schedule in active if schedule.next_due_ms)
+            delays_ms = (schedule.next_due_ms - self._now_ms() for schedule in active_schedules if schedule.next_due_ms)
             delay_seconds = min(delays_ms, default=_MAX_SLEEP_SECONDS * 1000) / 1000
-            timeout = (
-                min(max(delay_seconds, _MIN_SLEEP_SECONDS), _MAX_SLEEP_SECONDS) if active and self._acting() else None
-            )
+            timeout = None
+            if active_schedules and self._acting():
+                timeout = min(max(delay_seconds, _MIN_SLEEP_SECONDS), _MAX_SLEEP_SECONDS)
             await wait_for_event(self._wake, timeout)
             self._wake.clear()
 
@@ -69,15 +77,15 @@ class Scheduler:
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.timing, schedule.next_due_ms, now_ms)
-        # Another peer accepted the schedule, and may support a time zone or syntax that this one lacks.
+        # The peer that accepted the schedule may support a time zone or cron syntax that this peer does not.
         except (ValueError, KeyError) as error:
-            if self._logged_unreadable.get(name) != schedule.timing:
+            if self._logged_invalid_timings.get(name) != schedule.timing:
                 message = (
                     "this peer cannot compute when the schedule %s is due (%s); "
                     "the schedule will not fire until another peer leads"
                 )
                 LOGGER.error(message, name, error)
-            self._logged_unreadable[name] = schedule.timing
+            self._logged_invalid_timings[name] = schedule.timing
             return
         late_seconds = (now_ms - last_due_ms) / 1000
         skip_reason = (
@@ -108,14 +116,17 @@ class Scheduler:
 
 
 def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:
-    """Return whether a clock that was ahead computed the next firing, and may thus have skipped earlier ones."""
+    """Return whether the next firing was computed while the clock was ahead, so that it may skip earlier firings."""
     return schedule.planned_ms > now_ms + MAX_DRIFT_SECONDS * 1000
 
 
 def _next_firing_ms(schedule: Schedule, now_ms: int) -> int:
-    """Return the next firing time that has not started a task yet. The clock may have been set back past one."""
-    started = {firing.at_ms for firing in schedule.firings if firing.task}
+    """Return the next firing time that has not started a task yet.
+
+    If the clock was set back, a firing time that has already started a task can lie in the future again.
+    """
+    used_times_ms = {firing.at_ms for firing in schedule.firings if firing.task}
     firing_ms = next_due_ms(schedule.timing, now_ms, schedule.name)
-    while firing_ms in started:
+    while firing_ms in used_times_ms:
         firing_ms = next_due_ms(schedule.timing, firing_ms, schedule.name)
     return firing_ms

@@ -1,7 +1,7 @@
 """Suppresses repeated requests for runs that must wait because of the blast radius of other runs.
 
-A node asks the cluster before it starts a run. The cluster refuses while the run would exceed the *blast radius*, the
-limit on the targets that may be affected at the same time.
+A *run* is one step of a task on one node. A node asks the cluster before it starts a run. The cluster refuses while the
+run would exceed the *blast radius*, the limit on the targets that may be affected at the same time.
 """
 
 from __future__ import annotations
@@ -31,8 +31,9 @@ class _LastRequest:
 class StartThrottle:
     """Decides which requests for runs can be skipped.
 
-    Every request becomes a log entry on every peer. A refused request serves only to show that some node still wants
-    the run, so that the cluster does not skip it. One recent request from any node is enough for that.
+    Every request becomes a log entry on every peer. A refused request has only one use: it shows that some node still
+    wants the run, which keeps the cluster from skipping the run. One recent request from any node is enough for this
+    purpose.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -45,21 +46,21 @@ class StartThrottle:
         self._requests.setdefault(run, _LastRequest(targets)).targets = targets
 
     def should_skip(self, state: ClusterState, run: RunId, node: str) -> bool:
-        """Return whether a request would be refused now, and the cluster has recently seen another one."""
+        """Return whether the cluster would refuse a request for the run now, and has recently refused another one."""
         request = self._requests.get(run)
-        desired = state.runs.get(run)
+        desired_run = state.runs.get(run)
         task = state.tasks.get(run.task)
-        if request is None or desired is None or task is None:
+        if request is None or desired_run is None or task is None:
             return False
-        if request.refused_ms != desired.deferred_ms:
-            request.refused_ms = desired.deferred_ms
+        if request.refused_ms != desired_run.deferred_ms:
+            request.refused_ms = desired_run.deferred_ms
             request.noticed_at = self._clock.boot()
         if self._clock.boot() - request.noticed_at >= limits.START_REQUEST_INTERVAL:
             return False
         if self._blast_radius.state is not state:
             self._blast_radius = BlastRadius(state)
-        return self._blast_radius.wait_reason(task, desired, node, request.targets) != ""
+        return self._blast_radius.wait_reason(task, desired_run, node, request.targets) != ""
 
     def keep_only(self, runs: set[RunId]) -> None:
-        """Forget all other runs."""
+        """Forget the requests for all runs that are not in `runs`."""
         self._requests = {run: request for run, request in self._requests.items() if run in runs}

@@ -2,6 +2,8 @@
 
 The *analyst* is the child process that records metrics and detects anomalies. Traffic arrives in *traffic buckets*,
 each of which holds the serialized statistics of one second.
+
+A *run* is one step of an experiment on one node. A *load* is a stream of requests that raftchaos sends to a service.
 """
 
 from __future__ import annotations
@@ -39,6 +41,7 @@ class AnalyticsFeed:
         self.on_bucket: Callable[[bytes], None] = lambda bucket: None
         """Called with each traffic bucket of the proxies."""
         self.on_load_bucket: Callable[[str, bytes], None] = lambda key, bucket: None
+        """Called with the key and each traffic bucket of a load."""
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended according to the replicated state, or None if it is active."""
 
@@ -61,7 +64,7 @@ class AnalyticsFeed:
                 self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
-                    # Without traffic, do not start the analyst: it doubles the peer's memory.
+                    # An idle peer does not start the analyst, because the analyst doubles the peer's memory usage.
                     if self._analyst.is_started or _has_traffic(bucket):
                         self._analyst.send(TrafficUpdate(bucket))
                     self._health.on_bucket(bucket)
@@ -101,7 +104,7 @@ class AnalyticsFeed:
         self._analyst.send(FaultUpdate((replace(self._active_faults.pop(run), end=ended_at),)), start=False)
 
     def _end_missed_faults(self) -> None:
-        """End the faults of runs whose final event was missed because this peer received a snapshot instead."""
+        """End the faults of runs whose final event was missed because this peer caught up from a Raft snapshot."""
         for run in list(self._active_faults):
             ended_at = self.run_ended_at(run)
             if ended_at is not None:
@@ -109,8 +112,8 @@ class AnalyticsFeed:
                 self._health.forget(run)
 
     def _send_event(self, event: Event, kind: str) -> None:
-        failed = kind in ("run_failed", "run_revertFailed")
-        message = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, failed)
+        is_failure = kind in ("run_failed", "run_revertFailed")
+        message = ClusterEvent(kind, event.wall_ms / 1000, event.node or self._node, is_failure)
         self._analyst.send(message, start=False)
 
 

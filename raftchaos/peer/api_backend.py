@@ -1,4 +1,8 @@
-"""The backend of the HTTP API: a facade that delegates each operation to a component of the peer."""
+"""The backend of the HTTP API: a facade that delegates each operation to a component of the peer.
+
+A *task* is an accepted experiment, and a *halt* is an emergency stop. The *analyst* is the child process that records
+metrics and detects anomalies.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,7 @@ from raftchaos.telemetry.audit_file import AuditFile
 
 @dataclass
 class PeerBackend:
-    """The implementation of `PeerServices`, which documents the operations in full."""
+    """The implementation of the `PeerServices` protocol. See that protocol for the details of each operation."""
 
     peer: PeerContext
     replica: Replica
@@ -167,17 +171,21 @@ class PeerBackend:
         """Return an encoded backup of the applied state."""
         machine = self.peer.machine
         wall_ms = int(self.peer.clock.wall() * 1000)
-        saved = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
-        return encode_backup(saved)
+        backup = Backup(self.cluster, self.name, VERSION, machine.applied_index, wall_ms, machine.snapshot())
+        return encode_backup(backup)
 
     # ---- Writes
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """Return the experiment with its pod rules resolved to pods."""
+        """Return the experiment with the Kubernetes pods that its selectors match now."""
         return await resolve_pods(orchestration, self.state.nodes)
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
-        """Dry-run a task on its target nodes, and return the actions of each step. Raises `Refused` if they cannot."""
+        """Dry-run a task on its target nodes, and return the actions of each step.
+
+        Raises:
+            Refused: If the nodes cannot run the task.
+        """
         if self._is_accepted(task):
             return ()  # The dry run would conflict with the task's own running steps.
         pod_nodes = [node for step in orchestration.steps for node in step.nodes]
@@ -187,7 +195,7 @@ class PeerBackend:
             return ()  # The submission itself will be refused.
         try:
             return await self.capability_checker.check(orchestration, admission.task.targets)
-        # This may be a retry of a submission that was accepted without this peer knowing yet.
+        # The request may be a retry, and this peer may not have learned yet that the first attempt was accepted.
         except Refused:
             await self.read_barrier()
             if not self._is_accepted(task):
@@ -200,33 +208,34 @@ class PeerBackend:
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
         """Submit a task. Repeating the same submission has no further effect."""
         outcome = await self.peer.write(SubmitTask(task, orchestration), submission_request_id(task))
-        # A concurrent submission with this task ID has the same request ID, so the outcome may be that submission's.
+        # A concurrent submission with the same task ID shares this request ID, so `outcome` may belong to that other
+        # submission. Check that the stored task matches this experiment.
         existing_result = existing_task_result(self.state, task, orchestration)
         raise_for_result(existing_result or outcome.result)
         return outcome
 
     async def join(self, body: JoinBody) -> JoinAnswer:
         """Admit a new peer, and return the cluster's members and the peer's certificate."""
-        key = self.access.validate_join(body)
+        public_key_hash = self.access.validate_join(body)
         if body.name not in self.replica.members:
             check_reachable(body.raft_address, self.replica.members.values())
         if body.token:
             await self.access.spend_join_token(body)
-        await self.membership.join(body, key)
+        await self.membership.join(body, public_key_hash)
         certificate, authorities = self.access.sign_join(body) or ("", "")
         members = {**self.replica.members, body.name: body.raft_address}
         return JoinAnswer(self.cluster, members, certificate, authorities)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
         """Lift these halts, or all if None, and return their IDs. Raises `NotFound` for an unknown halt."""
-        in_force = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
-        to_lift = sorted(in_force) if halts is None else sorted(set(halts))
-        unknown = [halt for halt in to_lift if halt not in in_force]
-        if unknown:
-            raise NotFound(f"there is no halt {unknown[0]!r}; in force: {', '.join(sorted(in_force)) or 'none'}")
-        outcome = await self.peer.write(Resume(to_lift))
-        lifted: Sequence[str] = outcome.result["lifted"]
-        return lifted
+        active_ids = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
+        ids_to_lift = sorted(active_ids) if halts is None else sorted(set(halts))
+        unknown_ids = [halt for halt in ids_to_lift if halt not in active_ids]
+        if unknown_ids:
+            raise NotFound(f"there is no halt {unknown_ids[0]!r}; in force: {', '.join(sorted(active_ids)) or 'none'}")
+        outcome = await self.peer.write(Resume(ids_to_lift))
+        lifted_ids: Sequence[str] = outcome.result["lifted"]
+        return lifted_ids
 
     # ---- Proxies
 

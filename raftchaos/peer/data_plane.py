@@ -3,6 +3,9 @@
 The *reaper* is the watchdog process that reverts all faults if the main process dies. The *lease* is the time until
 which this node may keep faults active. Lease renewals are forwarded to the proxy process, which enforces the lease's
 expiry by itself.
+
+The *agent* decides which faults should be active on this node. *Toxics* are proxy faults that clients create through
+the toxiproxy-compatible API.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ class DataPlane:
         """Create the components. `agent` is a getter, because the agent is created later.
 
         Raises:
-            DataCorrupt: If the undo journal is damaged.
+            DataCorrupt: If the undo journal, which records how to revert faults, is damaged.
         """
         data_dir = settings.data_dir
         reaper_arguments = (

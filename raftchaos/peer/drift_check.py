@@ -1,7 +1,8 @@
 """Drift detection: periodically compares the faults found on the machine with the undo journal.
 
-The results feed metrics only. A *mismatch* is a fault on which the machine and the journal disagree. An *orphan* is an
-active fault that has no journal record, or that belongs to a task although the node has no lease.
+The *undo journal* records how to revert each injected fault. A *mismatch* is a fault on which the machine and the
+journal disagree. An *orphan* is an active fault that has no journal record. A task's fault is also an orphan while the
+node has no *lease*, the leader's time-limited permission to keep faults active. The results are used only for metrics.
 """
 
 from __future__ import annotations
@@ -66,29 +67,35 @@ class DriftChecker:
         for fault in faults:
             faults_by_type.setdefault(fault.fault, []).append(fault)
         has_lease = self._has_lease()
-        mismatches = set[_FaultKey]()
-        orphans = set[_FaultKey]()
-        scanned_types = self._faults_by_type.keys() | faults_by_type.keys() if types is None else types
+        confirmed_mismatches = set[_FaultKey]()
+        confirmed_orphans = set[_FaultKey]()
+        scanned_types = (self._faults_by_type.keys() | faults_by_type.keys()) if types is None else types
         for fault_type in scanned_types:
-            mismatched = {
+            current_mismatches = {
                 (fault.run, fault.target, fault.mark)
                 for fault in faults_by_type.get(fault_type, ())
                 if not _matches_journal(fault)
             }
-            orphaned = {
+            current_orphans = {
                 (fault.run, fault.target, fault_type)
                 for fault in faults_by_type.get(fault_type, ())
                 if _is_orphan(fault, has_lease)
             }
-            mismatches |= mismatched & self._mismatches.get(fault_type, set())
-            orphans |= orphaned & self._orphans.get(fault_type, set())
-            self._mismatches[fault_type] = mismatched
-            self._orphans[fault_type] = orphaned
+            confirmed_mismatches |= current_mismatches & self._mismatches.get(fault_type, set())
+            confirmed_orphans |= current_orphans & self._orphans.get(fault_type, set())
+            self._mismatches[fault_type] = current_mismatches
+            self._orphans[fault_type] = current_orphans
         self._faults_by_type = faults_by_type
-        self.latest = DriftReport(faults, tuple(sorted(mark for _, _, mark in mismatches)), len(orphans))
+        self.latest = DriftReport(
+            faults, tuple(sorted(mark for _, _, mark in confirmed_mismatches)), len(confirmed_orphans)
+        )
 
 
 def _matches_journal(fault: ObservedFault) -> bool:
+    """Return whether a fault agrees with the journal.
+
+    `mark` names the kind of disagreement and is empty if there is none. A dormant fault is switched off on purpose.
+    """
     return fault.mark in ("", ObservedFault.DORMANT)
 
 

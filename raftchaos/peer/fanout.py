@@ -37,12 +37,12 @@ class PeerFanout:
         addresses = {node.name: node.api_address for node in nodes_with_failed_last if node.name != self._peer.name}
         unknown_nodes = [name for name in nodes or () if name not in addresses and name != self._peer.name]
         recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
-        gathered = await self._query_slots.run(
+        result = await self._query_slots.run(
             limits.MAX_FANOUT_QUERIES, caller_queue_class(), self._gather(path, query, recipients)
         )
         return FanoutResult(
-            gathered.answers,
-            {**gathered.unanswered, **dict.fromkeys(unknown_nodes, "the node is no longer in the cluster")},
+            result.answers,
+            {**result.unanswered, **dict.fromkeys(unknown_nodes, "the node is no longer in the cluster")},
         )
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
@@ -60,12 +60,12 @@ class PeerFanout:
         if not recipients:
             return FanoutResult({}, {})
         answers: dict[str, bytes] = {}
-        unanswered = dict.fromkeys(recipients, f"the node was not contacted within {limits.FANOUT_TIMEOUT:g} s")
+        failure_reasons = dict.fromkeys(recipients, f"the node was not contacted within {limits.FANOUT_TIMEOUT:g} s")
         concurrency_limit = asyncio.Semaphore(limits.FANOUT_CONCURRENCY)
 
         async def query_node(client: Client, name: str, address: str) -> None:
             async with concurrency_limit:
-                unanswered[name] = f"the node did not respond within {limits.FANOUT_TIMEOUT:g} s"
+                failure_reasons[name] = f"the node did not respond within {limits.FANOUT_TIMEOUT:g} s"
                 try:
                     body = await client.raw_analytics(
                         path,
@@ -75,15 +75,15 @@ class PeerFanout:
                         timeout=limits.FANOUT_TIMEOUT,
                     )
                 except RaftchaosError as error:
-                    unanswered[name] = _printable_reason(error)
+                    failure_reasons[name] = _printable_reason(error)
                     return
             if sum(map(len, answers.values())) + len(body) > limits.MAX_FANOUT_BYTES:
-                unanswered[name] = (
+                failure_reasons[name] = (
                     f"the peers returned more than {limits.MAX_FANOUT_BYTES} bytes: request a shorter time range"
                 )
                 return
             answers[name] = body
-            del unanswered[name]
+            del failure_reasons[name]
 
         async with Client(list(recipients.values()), credentials=self._credentials()) as client:
             try:
@@ -91,8 +91,8 @@ class PeerFanout:
                     for name, address in recipients.items():
                         group.create_task(query_node(client, name, address))
             except TimeoutError:
-                pass  # `unanswered` already has a reason for each missing response.
-        return FanoutResult(answers, unanswered)
+                pass  # `failure_reasons` already has a reason for each missing response.
+        return FanoutResult(answers, failure_reasons)
 
 
 def _printable_reason(error: RaftchaosError) -> str:

@@ -1,4 +1,7 @@
-"""Computes this node's health score in the main process, for the leader, the API and the metrics."""
+"""Computes this node's health score in the main process, for the leader, the API and the metrics.
+
+A *run* is one step of an experiment on one node. A *traffic bucket* holds the proxies' statistics of one second.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
@@ -23,6 +26,15 @@ _REVERT_HISTORY_SECONDS: Final = 3600.0  # Older reverts do not affect the score
 
 LOGGER = logging.getLogger(__name__)
 _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
+
+
+class _Revert(NamedTuple):
+    """A recent revert of a run's faults."""
+
+    ended_at: float
+    """The time in seconds since boot."""
+    has_failed: bool
+    """Whether at least one attempt failed."""
 
 
 class NodeHealth:
@@ -50,8 +62,7 @@ class NodeHealth:
         self._active_runs: set[str] = set()
         self._fault_in_span = False  # Whether any run was active during the current span.
         self._retried_reverts: set[str] = set()  # The active runs whose revert has failed at least once.
-        # The end time of each recent revert, and whether it failed at least once.
-        self._reverts: deque[tuple[float, bool]] = deque()
+        self._reverts: deque[_Revert] = deque()
 
     @property
     def sample(self) -> HealthReading:
@@ -59,7 +70,12 @@ class NodeHealth:
         return self._spans.reading
 
     def score(self, *, unexplained: bool = False) -> HealthScore | None:
-        """Return the score of the last minute, or None without data. `unexplained` excludes spans with faults."""
+        """Return the score of the last minute, or None without data.
+
+        Args:
+            unexplained: Whether to count only spans without active faults, so that the score shows only problems that
+                no fault explains.
+        """
         spans = self._spans.without_faults() if unexplained else self._spans
         return spans.score(self._baseline_latency, self._non_traffic_inputs())
 
@@ -81,8 +97,9 @@ class NodeHealth:
         self._span_ends_at = now + limits.HEALTH_SAMPLE_SECONDS
         self._saturation = self._read_saturation()
         baseline_latency = self._analyst.report.usual_latency_ms
-        self._baseline_latency = self._baseline_latency if math.isnan(baseline_latency) else baseline_latency
-        while self._reverts and now - self._reverts[0][0] > _REVERT_HISTORY_SECONDS:
+        if not math.isnan(baseline_latency):
+            self._baseline_latency = baseline_latency
+        while self._reverts and now - self._reverts[0].ended_at > _REVERT_HISTORY_SECONDS:
             self._reverts.popleft()
         self._spans.close_span(self._baseline_latency, self._non_traffic_inputs(), fault_active=self._fault_in_span)
         self._fault_in_span = bool(self._active_runs)
@@ -99,7 +116,7 @@ class NodeHealth:
             self._active_runs.discard(event.run)
             has_failed = status == RunStatus.REVERT_FAILED or event.run in self._retried_reverts
             self._retried_reverts.discard(event.run)
-            self._reverts.append((self._clock.boot(), has_failed))
+            self._reverts.append(_Revert(self._clock.boot(), has_failed))
 
     def _read_saturation(self) -> float:
         """Return the highest of CPU, memory and disk utilization, from 0 to 1, or NaN if it cannot be read."""
@@ -111,10 +128,10 @@ class NodeHealth:
         return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
 
     def _non_traffic_inputs(self) -> dict[str, float]:
-        failed_reverts = sum(1 for _, has_failed in self._reverts if has_failed) + len(self._retried_reverts)
-        reverts = len(self._reverts) + len(self._retried_reverts)
+        failed_count = sum(1 for _, has_failed in self._reverts if has_failed) + len(self._retried_reverts)
+        revert_count = len(self._reverts) + len(self._retried_reverts)
         return {
             "saturation": self._saturation,
             "anomalies": self._analyst.report.max_unexpected_severity,
-            "revert": failed_reverts / reverts if reverts else math.nan,
+            "revert": failed_count / revert_count if revert_count else math.nan,
         }

@@ -1,4 +1,4 @@
-"""The startup message that the only peer of a cluster prints to its terminal."""
+"""The startup message that a peer prints to its terminal if it is the only member of its cluster."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ async def startup_message(services: PeerServices, settings: PeerSettings) -> str
         return f"\nready: {proxies}console: `raftchaos console{peer_option}`\n"
     while True:
         try:
-            issued = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, False)
+            join_token = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, False)
             break
         except (NoQuorum, OutcomeUnknown, Refused):
             await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
     return (
         "\nTo add a peer on another machine, whose name or address is HOST (the token is valid for an hour):\n\n"
-        f"  {join_command(issued.token, address)}\n\n"
+        f"  {join_command(join_token.token, address)}\n\n"
         "On this machine you need no token. `raftchaos token create --join` creates another join token.\n"
     )

@@ -30,9 +30,12 @@ from raftchaos.peer.shutdown import await_unwrapped
 from raftchaos.peer.wiring import Peer
 from raftchaos.subprocesses.spawn import new_event_loop
 
-_MIN_FILE_DESCRIPTORS: Final = 4_096  # Enough for three full HTTP ports, handshakes, and all nodes.
+# Enough for the connection limits of all three HTTP ports and all nodes.
+_MIN_FILE_DESCRIPTORS: Final = 4_096
 
-_GC_THRESHOLD: Final = 10_000  # A burst of requests creates thousands of objects, and reference counting frees most.
+# Collect garbage less often than by default. A burst of requests creates thousands of objects, but reference counting
+# frees most of them.
+_GC_THRESHOLD: Final = 10_000
 
 LOGGER = logging.getLogger(__name__)
 
@@ -44,7 +47,7 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
 
     Args:
         token_text: A join token from the environment, or empty.
-        eager: Whether to start the validator and probe processes now instead of on demand.
+        eager: Whether to start the child processes that validate documents and run probes now instead of on demand.
 
     Raises:
         RaftchaosError: If an error stops the peer.
@@ -63,9 +66,9 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
 
 def _raise_descriptor_limit() -> None:
     """Raise the open-file limit, often 1024, so that busy ports leave descriptors for Raft and for files."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft < _MIN_FILE_DESCRIPTORS:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _MIN_FILE_DESCRIPTORS), hard))
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft_limit < _MIN_FILE_DESCRIPTORS:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, _MIN_FILE_DESCRIPTORS), hard_limit))
 
 
 class _StopRequestedError(Exception):
@@ -135,31 +138,31 @@ async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Eve
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
     gc.set_threshold(_GC_THRESHOLD)
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
-    running = asyncio.create_task(peer.run())
-    crashed = False
+    peer_task = asyncio.create_task(peer.run())
+    has_crashed = False
     try:
-        await peer.shutdown_monitor.wait(running, stop_requested)
+        await peer.shutdown_monitor.wait(peer_task, stop_requested)
     except RaftchaosError:
         raise
     except BaseException:
-        crashed = True  # As after SIGKILL, the reaper reverts the faults and the proxies keep relaying.
+        has_crashed = True  # As after SIGKILL, the reaper reverts the faults and the proxies keep relaying.
         raise
     finally:
         try:
-            await _shut_down(peer, running)
+            await _shut_down(peer, peer_task)
         finally:
-            await peer.close(with_proxies=not crashed)
+            await peer.close(with_proxies=not has_crashed)
     LOGGER.info("%s has ended", settings.name)
 
 
-async def _shut_down(peer: Peer, running: asyncio.Task[None]) -> None:
+async def _shut_down(peer: Peer, peer_task: asyncio.Task[None]) -> None:
     _set_shutdown_deadline()
-    if not running.done():
+    if not peer_task.done():
         with contextlib.suppress(TimeoutError, RaftchaosError):
             await peer.stop()
             for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
                 LOGGER.warning("%s", warning)
-        running.cancel()
+        peer_task.cancel()
         # Ignore errors here, so that the original reason for the shutdown is reported.
         with contextlib.suppress(asyncio.CancelledError, RaftchaosError):
-            await await_unwrapped(running)
+            await await_unwrapped(peer_task)

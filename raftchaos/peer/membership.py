@@ -1,4 +1,9 @@
-"""Bootstraps a peer's Raft replica: by reopening its data directory, joining a cluster, or founding one."""
+"""Bootstraps a peer's Raft replica: by reopening its data directory, joining a cluster, or founding one.
+
+A member of a cluster is either a *voter*, which takes part in elections, or an *observer*, which only receives the log.
+The *registry* is the list of nodes in the replicated state. An *incarnation* is a number that identifies one start of a
+peer, and grows with each start.
+"""
 
 from __future__ import annotations
 
@@ -41,14 +46,15 @@ LOGGER = logging.getLogger(__name__)
 class PeerReplica(Replica):
     """A Raft replica that also uses the node registry.
 
-    It detects a rolled-back disk, rejects commands that a node is too old to support, and measures commit latency.
+    It detects a data directory that was replaced by an older copy, rejects commands that a node is too old to support,
+    and measures commit latency.
     """
 
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
     """Returns the node registry. It is empty until the peer's components have been connected."""
 
     def on_peer_connected(self, peer: str) -> None:
-        """Send a peer its last registered incarnation (the number of its start), so that it can detect a rollback."""
+        """Send a peer its registered incarnation, so that the peer can detect outdated data on its own disk."""
         node = self.nodes().get(peer)
         if node is not None:
             message = {"type": "last_start", "directory": node.data_directory_id, "incarnation": node.incarnation}
@@ -60,9 +66,12 @@ class PeerReplica(Replica):
             super().on_peer_message(peer, message)
             return
         config = self.config
-        is_forgotten = config.previous_incarnation < message["incarnation"] != config.incarnation
-        # After a recovery, a lagging peer may still report the start that was forgotten.
-        if is_forgotten and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
+        registered_incarnation = message["incarnation"]
+        is_unknown_start = (
+            registered_incarnation > config.previous_incarnation and registered_incarnation != config.incarnation
+        )
+        # After a recovery, a lagging peer may still report the start that this directory has no record of.
+        if is_unknown_start and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
             self.report_data_loss(f"{peer} knows of a later incarnation of this peer than the data directory records")
 
     async def propose(
@@ -76,7 +85,10 @@ class PeerReplica(Replica):
         return outcome
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Propose a command without waiting. Return False also if a node is too old to support it."""
+        """Propose a command without waiting, and return whether it was proposed.
+
+        A command that some node is too old to support is not proposed.
+        """
         try:
             version_gate.check(command, self.nodes())
         except Refused as error:
@@ -106,7 +118,7 @@ async def open_replica(
     identity = directory.identity
     assert identity is not None
     has_raft_files = identity.has_raft_files or PeerReplica.exists(directory.path)
-    _check_ports(settings, proxies=not has_raft_files)
+    _check_ports(settings, check_proxies=not has_raft_files)
     if has_raft_files:
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
@@ -140,7 +152,9 @@ async def open_replica(
 async def wait_for_membership(
     settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, tls_identity: PeerIdentity | None
 ) -> None:
-    """Wait until this peer is a voter or an observer. The join is repeated, because the leader may have changed.
+    """Wait until this peer is a voter or an observer. A new peer repeats its join request meanwhile.
+
+    The repetition is needed because the leader may have changed.
 
     Raises:
         NoQuorum: If a new peer is not admitted within `_JOIN_TIMEOUT_SECONDS`.
@@ -209,6 +223,7 @@ async def _request_join(
         Refused: If there is no join token and the address is on another machine.
     """
     assert settings.join is not None
+    needs_certificate = tls_identity is not None and not tls_identity.uses_external_ca
     body = JoinBody(
         name=settings.name,
         directory=identity.directory_id,
@@ -217,9 +232,7 @@ async def _request_join(
         version=VERSION,
         observer=settings.observer,
         hosts=tuple(tls_identity.hosts) if tls_identity is not None else (),
-        request=tls_identity.certificate_request()
-        if tls_identity is not None and not tls_identity.uses_external_ca
-        else "",
+        request=tls_identity.certificate_request() if tls_identity is not None and needs_certificate else "",
     )
     if tls_identity is None:
         async with Client([settings.join], credentials=Credentials(insecure=True)) as client:
@@ -230,16 +243,16 @@ async def _request_join(
             settings.join, token, body, now=tls_identity.now(), trusted=tls_identity.external_authorities()
         )
     else:
-        # Only the Unix socket is safe, because another user's program may have taken the port.
-        socket_only = Credentials(socket=await _find_socket(settings.join))
-        async with Client([settings.join], credentials=socket_only) as client:
+        # Without a token, only the Unix socket is safe, because another user's program may have taken the TCP port.
+        credentials = Credentials(socket=await _find_socket(settings.join))
+        async with Client([settings.join], credentials=credentials) as client:
             answer = await client.join(body)
     tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
     return answer
 
 
 async def _find_socket(address: str) -> Path:
-    """Return the Unix socket of this user's peer at a local address, waiting for that peer to start.
+    """Return the Unix socket of the peer that the current user runs at a local address. Wait for that peer to start.
 
     Raises:
         Refused: If the address belongs to another machine.
@@ -258,12 +271,12 @@ async def _find_socket(address: str) -> Path:
         raise Unreachable(f"found no peer of this user at {address}, and no join token was given", hint=hint) from None
 
 
-def _check_ports(settings: PeerSettings, *, proxies: bool) -> None:
-    """Raise `HostEnvironmentError` if a port is unavailable, so that the peer does not join or found in vain.
+def _check_ports(settings: PeerSettings, *, check_proxies: bool) -> None:
+    """Raise `HostEnvironmentError` if a port is unavailable. Call this before joining or founding a cluster.
 
-    Pass `proxies=False` on a restart, when a surviving proxy process may still hold the ports of the proxies.
+    Pass `check_proxies=False` on a restart, when a surviving proxy process may still hold the ports of the proxies.
     """
-    other_addresses = [listen for _, listen, *_ in settings.proxies] if proxies else []
+    other_addresses = [listen for _, listen, *_ in settings.proxies] if check_proxies else []
     if settings.toxiproxy_listen is not None:
         other_addresses.append(settings.toxiproxy_listen)
     for address in (settings.listen, settings.raft_listen, *other_addresses):

@@ -20,14 +20,16 @@ log = logging.getLogger(__name__)
 async def revert_for_lost_nodes(
     name: str, nodes: Callable[[], Mapping[str, Node]], has_lease: Callable[[], bool]
 ) -> None:
-    """Revert the faults of lost nodes until cancelled. Of the active Kubernetes peers, only the first by name acts.
+    """Revert the faults of lost nodes until cancelled.
+
+    Every peer in Kubernetes runs this, but only the active peer whose name sorts first acts.
 
     Args:
         name: The name of this peer.
-        nodes: Returns the registry, which marks a node as failed only after the deadline for reverting that node's
-            faults has passed.
-        has_lease: Returns whether this node holds a lease. Without one, the registry may be stale, and a lost node may
-            have returned with new faults.
+        nodes: Returns the cluster's nodes by name. A node is marked as failed only after its own deadline for reverting
+            its faults has passed.
+        has_lease: Returns whether this node holds a lease, which proves recent contact with the leader. Without a
+            lease, `nodes` may be outdated, and a node that seems lost may have returned with new faults.
     """
     while True:
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)

@@ -1,7 +1,8 @@
 """Resolves the pod rules of an experiment to concrete Kubernetes pods.
 
-The API server lists the pods that match a rule. Among those that are running and have opted in to faults, the
-experiment's seed makes a reproducible choice.
+A *pod rule* selects pods by namespace, labels, service or name. The Kubernetes API server lists the pods that match a
+rule. The targets are chosen among the pods that are running and have opted in to faults. The choice depends on the
+experiment's seed, so it is reproducible.
 """
 
 from __future__ import annotations
@@ -53,10 +54,10 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError:
+        peer_names = ", ".join(peers.values()) or "there is none, see docs/kubernetes.md"
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
-            hint="use a peer in Kubernetes (--peer): "
-            f"{', '.join(peers.values()) or 'there is none, see docs/kubernetes.md'}",
+            hint=f"use a peer in Kubernetes (--peer): {peer_names}",
         ) from None
     try:
         async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
@@ -158,32 +159,34 @@ def choose_pods(
     description = f"{rule.namespace}/{rule.service or label_selector(rule.selector) or ','.join(rule.names) or '*'}"
     if rule.node_selector:
         description += f" on nodes with {label_selector(rule.node_selector)}"
-    running = [
+    running_pods = [
         pod for pod in pods if pod["status"].get("phase") == "Running" and "deletionTimestamp" not in _metadata(pod)
     ]
     if rule.names:
-        running = [pod for pod in running if _metadata(pod)["name"] in rule.names]
-    if not running:
+        running_pods = [pod for pod in running_pods if _metadata(pod)["name"] in rule.names]
+    if not running_pods:
         raise Refused(f"no pod of {description} is running", hint=InspectWith("kubectl get pods", "them"))
     namespace_consent = consent_annotation(namespace)
-    allowed = {
-        _metadata(pod)["name"]: pod for pod in running if consent_annotation(pod, namespace_consent) == "enabled"
+    consenting_pods = {
+        _metadata(pod)["name"]: pod for pod in running_pods if consent_annotation(pod, namespace_consent) == "enabled"
     }
-    if not allowed:
+    if not consenting_pods:
         raise Refused(
             f"no pod of {description} allows faults",
             hint=f"kubectl annotate namespace {rule.namespace} {CONSENT_ANNOTATION}=enabled",
         )
-    count = selection_size(rule, len(allowed))
-    if count is None and (missing := sorted(set(rule.names) - set(allowed))):
-        raise Refused(f"these pods of {description} are not running or do not allow faults: {', '.join(missing)}")
-    ranked = sorted(
-        sort_by_hash(seed, list(allowed)), key=lambda name: _metadata(allowed[name])["uid"] not in preferred_uids
+    count = selection_size(rule, len(consenting_pods))
+    if count is None and (missing_names := sorted(set(rule.names) - set(consenting_pods))):
+        raise Refused(f"these pods of {description} are not running or do not allow faults: {', '.join(missing_names)}")
+    ranked_names = sorted(
+        sort_by_hash(seed, list(consenting_pods)),
+        key=lambda name: _metadata(consenting_pods[name])["uid"] not in preferred_uids,
     )
-    names = sorted(ranked[: count or len(rule.names) or 1])
+    # A rule without a count selects all pods that it names, or else a single pod.
+    names = sorted(ranked_names[: count or len(rule.names) or 1])
     if one_per_owner:
-        names = sorted({controller_of(_metadata(allowed[name])): name for name in names}.values())
-    return [_to_pod(rule, allowed[name], ports, peers) for name in names]
+        names = sorted({controller_of(_metadata(consenting_pods[name])): name for name in names}.values())
+    return [_to_pod(rule, consenting_pods[name], ports, peers) for name in names]
 
 
 def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
@@ -198,7 +201,7 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
     if node not in peers:
         raise Refused(
             f"the pod {rule.namespace}/{name} is on the node {node}, which runs no peer of this cluster",
-            hint="deploy/kubernetes/nodes starts a peer on each node",
+            hint="apply the manifests in deploy/kubernetes/nodes, which start a peer on each node",
         )
     container = rule.container or containers[0]
     open_ports = _tcp_ports(manifest, ports)
@@ -206,13 +209,15 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
     return Pod(rule.namespace, name, _metadata(manifest)["uid"], container, peers[node], open_ports, probes)
 
 
-def _tcp_ports(pod: Json, requested: Sequence[int | str]) -> tuple[int, ...]:
+def _tcp_ports(pod: Json, requested_ports: Sequence[int | str]) -> tuple[int, ...]:
     """Return the numbers of the requested TCP ports of a pod, or of all declared ones if none is requested."""
-    declared = [port for container in pod["spec"]["containers"] for port in container.get("ports", [])]
-    by_name = {port.get("name", ""): port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}
-    if not requested:
-        return tuple(sorted({port["containerPort"] for port in declared if port.get("protocol", "TCP") == "TCP"}))
-    numbers = {port if isinstance(port, int) else by_name.get(port, 0) for port in requested}
+    declared_ports = [port for container in pod["spec"]["containers"] for port in container.get("ports", [])]
+    ports_by_name = {
+        port.get("name", ""): port["containerPort"] for port in declared_ports if port.get("protocol", "TCP") == "TCP"
+    }
+    if not requested_ports:
+        return tuple(sorted({port["containerPort"] for port in declared_ports if port.get("protocol", "TCP") == "TCP"}))
+    numbers = {port if isinstance(port, int) else ports_by_name.get(port, 0) for port in requested_ports}
     return tuple(sorted(numbers - {0}))
 
 

@@ -1,8 +1,13 @@
 """Connects the probe process, the load process and the analyst to the components that use their results.
 
-The *analyst* is the child process that records metrics and detects anomalies. `Monitoring` creates and connects these
-components. Traffic passes between them in *traffic buckets*, each of which holds the serialized statistics of one
-second. `ProbeMultiplexer` lets steady-state probes, hooks and notifiers share the probe process.
+All three are child processes. The probe process runs *probes*, which are repeated checks of a service. The load process
+generates *loads*, which are requests at a constant rate. The *analyst* records metrics and detects anomalies.
+
+`Monitoring` creates and connects these components. Traffic passes between them in *traffic buckets*, each of which
+holds the serialized statistics of one second.
+
+The probe process also makes the requests of *hooks* (actions that an experiment triggers) and of notifiers.
+`ProbeMultiplexer` lets all these users share the process.
 """
 
 from __future__ import annotations
@@ -54,18 +59,20 @@ class ProbeMultiplexer:
         self._probes_by_owner[owner] = probes
         if not probes:
             del self._probes_by_owner[owner]
-        self._set_all_probes({key: probe for owned in self._probes_by_owner.values() for key, probe in owned.items()})
+        self._set_all_probes(
+            {key: probe for owner_probes in self._probes_by_owner.values() for key, probe in owner_probes.items()}
+        )
 
     async def run_once(self, probe: ResolvedProbe) -> ProbeFailure | None:
         """Run a probe once and return its failure, or None if it passed."""
         self._one_off_count += 1
         key = f"once/{self._one_off_count}"
-        answer: asyncio.Future[ProbeFailure | None] = asyncio.get_running_loop().create_future()
-        self._pending_results[key] = answer
+        pending_result: asyncio.Future[ProbeFailure | None] = asyncio.get_running_loop().create_future()
+        self._pending_results[key] = pending_result
         self.set_probes(key, {key: replace(probe, interval_seconds=_NO_REPEAT_INTERVAL_SECONDS)})
         try:
             async with asyncio.timeout(probe.timeout_seconds + limits.PROBES_SILENCE_TIMEOUT):
-                return await answer
+                return await pending_result
         except TimeoutError:
             return ProbeProcessUnresponsive()
         finally:
@@ -95,7 +102,7 @@ class Monitoring:
         """Create and connect the components.
 
         Args:
-            reverting: Returns the IDs of the runs whose revert has failed so far.
+            reverting: Returns the IDs of the runs (experiment steps on this node) whose revert has failed so far.
             on_bucket: Receives each traffic bucket of the proxies.
         """
         data_dir = settings.data_dir

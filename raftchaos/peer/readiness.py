@@ -1,6 +1,7 @@
 """The liveness and readiness checks of a peer, and the reasons why its node is degraded.
 
-A degraded node gets no new runs. The checks cover the event loop, the disk, the replica and the child processes.
+A *degraded* node gets no new *runs* (steps of experiments). The checks cover the event loop, the disk, the Raft replica
+and the child processes. One of those is the *reaper*, the watchdog that reverts faults if the main process dies.
 
 `DiskHealth` makes test writes, to detect a full, failing or slow disk before Raft depends on it.
 """
@@ -45,7 +46,7 @@ class DiskHealth:
         self._raft_dir = data_dir / "raft"
         # Keeping the directory open prevents the reuse of its inode, so that a replacement is detected.
         self._raft_dir_fd = os.open(self._raft_dir, os.O_RDONLY | os.O_DIRECTORY)
-        self._sync_fd = -1  # An unnamed file, whose single byte is written and synced like a Raft vote.
+        self._sync_fd = -1  # An unnamed file. One byte is written to it and synced, as for a Raft vote.
         self._sync_seconds = deque([0.0], _SLOW_SYNC_STREAK)
 
     def problems(self) -> list[str]:
@@ -139,7 +140,7 @@ class ReadinessMonitor:
         self._proxies = proxies
         self._loop_lag = EventLoopLag()
         self._disk_problems: list[str] = []
-        self._disk_check_started_at = float("inf")
+        self._disk_check_started_at = float("inf")  # Infinite while no check is in progress.
 
     def degraded_reasons(self) -> list[str]:
         """Return the reasons why this node should get no new runs. They are sent to the leader with every ping."""
@@ -159,15 +160,15 @@ class ReadinessMonitor:
     def health(self) -> PeerHealth:
         """Return the result for `/healthz` and `/readyz`.
 
-        A peer is not ready until it has registered: the registry still holds the entry from the peer's previous start,
-        and may be about to mark that node and all its runs as failed.
+        A peer is not ready until it has registered: until then, the cluster knows only the peer's previous start, and
+        may be about to mark the node and all its runs as failed.
         """
-        live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility_reason
+        is_live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility_reason
         status = self._replica.status()
         reasons = [*self.degraded_reasons(), *self._proxies.problems()]
         if self._peer.machine.incompatibility_reason:
             reasons.insert(0, self._peer.machine.incompatibility_reason)
-        elif not live:
+        elif not is_live:
             reasons.insert(0, f"the Raft replica has stopped: {self._replica.failure}")
         elif status.leader is None:
             reasons.insert(0, "the peer knows no leader")
@@ -177,7 +178,7 @@ class ReadinessMonitor:
             reasons.insert(
                 0, "the peer is not registered yet: faults left over from its previous start must be reverted first"
             )
-        return PeerHealth(live, live and status.ready and self._registration.registered, tuple(reasons))
+        return PeerHealth(is_live, is_live and status.ready and self._registration.registered, tuple(reasons))
 
     async def run(self) -> None:
         """Measure the event loop's lag and check the disk, until cancelled."""

@@ -56,7 +56,10 @@ def inspect_directory(data_dir: Path) -> RecoveryCandidate:
 
 
 def force_new_cluster(data_dir: Path) -> str:
-    """Make the peer the only voter of a new cluster, and return the cluster's ID. Raises like `inspect_directory`."""
+    """Make the peer the only voter of a new cluster, and return the cluster's ID.
+
+    Raises the same errors as `inspect_directory`.
+    """
     with _open_directory(data_dir) as (directory, identity):
         cluster = uuid.uuid4().hex
         raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster)
@@ -94,7 +97,7 @@ def restore(
         DataCorrupt: If the saved state is invalid.
     """
     try:
-        initial = prepare_restored_state(saved.state, int(clock.wall() * 1000))
+        restored_state = prepare_restored_state(saved.state, int(clock.wall() * 1000))
     except ValueError as error:
         raise DataCorrupt(
             f"the saved state of release {saved.release} cannot be restored: {error}",
@@ -110,16 +113,21 @@ def restore(
         directory.begin_incarnation(name, clock)
         cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         bootstrap.create_from_state(
-            data_dir, cluster_id=cluster, name=name, address=address, state=initial.state, index=initial.index
+            data_dir,
+            cluster_id=cluster,
+            name=name,
+            address=address,
+            state=restored_state.state,
+            index=restored_state.index,
         )
         authority = CertificateAuthority.create(cluster)
-        keys = Keystore(data_dir)
-        keys.write_authority(authority)
-        keys.write_authorities([authority.certificate])
+        keystore = Keystore(data_dir)
+        keystore.write_authority(authority)
+        keystore.write_authorities([authority.certificate])
         directory.mark_raft_files_created()
     finally:
         directory.close()
-    return cluster, initial
+    return cluster, restored_state
 
 
 def write_backup(path: Path, data: bytes) -> backup.Backup:
@@ -131,7 +139,7 @@ def write_backup(path: Path, data: bytes) -> backup.Backup:
         HostEnvironmentError: If the file cannot be written.
     """
     try:
-        saved = backup.decode(data, "the backup that the peer sent")
+        decoded_backup = backup.decode(data, "the backup that the peer sent")
     except ValueError as error:
         raise DataCorrupt(f"the peer sent an invalid backup: {error}", hint="try again") from None
     if path.exists():
@@ -139,4 +147,4 @@ def write_backup(path: Path, data: bytes) -> backup.Backup:
     if not path.parent.is_dir():
         raise HostEnvironmentError(f"there is no folder {path.parent}")
     write_atomically(path, data)
-    return saved
+    return decoded_backup

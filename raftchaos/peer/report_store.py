@@ -1,5 +1,8 @@
 """Stores what this node observed during each task, for the task's report.
 
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *load* is a stream of requests that
+raftchaos itself sends. Traffic statistics arrive in *buckets* of one second.
+
 Traffic and probe samples are collected in memory while a task runs. When the task ends, they are summarized in one
 file. The oldest files are deleted to limit their number and total size.
 """
@@ -59,7 +62,7 @@ TargetsByRun = dict[RunId, tuple[str, ...]]
 
 
 class _TaskObservations(NamedTuple):
-    """The raw data for a task's report. Tasks that end together share their `samples` and `seconds`."""
+    """The raw data for a task's report. Tasks that end together share their `samples` and `traffic_seconds`."""
 
     task: str
     ended_ms: int
@@ -67,7 +70,7 @@ class _TaskObservations(NamedTuple):
     """The last cluster state that contains the task."""
     targets: TargetsByRun
     samples: tuple[TaskSample, ...]
-    seconds: tuple[TrafficSecond, ...]
+    traffic_seconds: tuple[TrafficSecond, ...]
     operations: tuple[RecordedOperation, ...]
 
 
@@ -88,12 +91,12 @@ class ReportStore:
         self._load_seconds: dict[str, deque[TrafficSecond]] = {}  # By task.
         self._proxy_times = BucketClock(PROXY_BUCKET_LAG_MS)
         self._load_times = BucketClock(LOAD_BUCKET_LAG_MS)
-        # The protocol operations seen in each of the last seconds during which no task existed.
+        # The protocol operations (such as queries) of each recent second in which no task existed.
         self._baseline_operations: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
         self._operations: dict[str, TaskOperations] = {}  # By task.
         self._previous_tasks: frozenset[str] = frozenset()  # The tasks that existed at the previous bucket.
         self._targets: dict[str, TargetsByRun] = {}  # By task.
-        self._unwritten: deque[_TaskObservations] = deque()
+        self._pending_writes: deque[_TaskObservations] = deque()
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # Allows one writer at a time.
 
@@ -118,9 +121,9 @@ class ReportStore:
 
     def _add_operations(self, operations: list[Operation]) -> None:
         state = self._peer.machine.state
-        previous = self._operations
+        previous_operations = self._operations
         self._operations = {
-            task: previous.get(task) or TaskOperations(self._baseline_operations) for task in state.tasks
+            task: previous_operations.get(task) or TaskOperations(self._baseline_operations) for task in state.tasks
         }
         if not state.tasks:
             self._baseline_operations.append(operations)
@@ -140,14 +143,14 @@ class ReportStore:
         if task in tasks:
             name = tasks[task].orchestration.load[int(load_index)].name
             started_ms = self._load_times.start_ms(self._now_ms(), decode_start_time(bucket))
-            seconds = self._load_seconds.setdefault(task, deque(maxlen=MAX_RECORDED_SECONDS))
-            seconds.append(TrafficSecond.from_bucket(started_ms, bucket, endpoint_of_load(name)))
+            traffic_seconds = self._load_seconds.setdefault(task, deque(maxlen=MAX_RECORDED_SECONDS))
+            traffic_seconds.append(TrafficSecond.from_bucket(started_ms, bucket, endpoint_of_load(name)))
 
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
     def on_event(self, event: Event) -> None:
-        """Remember the targets of granted runs, and queue the data of a task for writing when it ends."""
+        """Remember the targets of each run that may start, and queue a task's data for writing when the task ends."""
         previous_state = self._peer.machine.previous_state
         if event.type is EventType.RUN_STATUS and event.data["to"] == RunStatus.GRANTED:
             run = RunId.parse(event.run)
@@ -159,16 +162,16 @@ class ReportStore:
         ):
             self._cached_proxy_seconds = self._cached_proxy_seconds or tuple(self._proxy_seconds)
             orchestration = previous_state.tasks[event.task].orchestration
-            seconds = (
+            traffic_seconds = (
                 tuple(self._load_seconds.pop(event.task, ())) if orchestration.load else self._cached_proxy_seconds
             )
             targets = self._targets.pop(event.task, {})
             if not orchestration.reporting_enabled:
                 return
             operations = self._operations_of(event.task)
-            self._unwritten.append(
+            self._pending_writes.append(
                 _TaskObservations(
-                    event.task, event.wall_ms, previous_state, targets, self._samples(), seconds, operations
+                    event.task, event.wall_ms, previous_state, targets, self._samples(), traffic_seconds, operations
                 )
             )
             self._wake.set()
@@ -189,10 +192,12 @@ class ReportStore:
         state = self._peer.machine.state
         if task not in state.tasks:
             return None
-        seconds = self._load_seconds.get(task, ()) if state.tasks[task].orchestration.load else self._proxy_seconds
+        traffic_seconds = (
+            self._load_seconds.get(task, ()) if state.tasks[task].orchestration.load else self._proxy_seconds
+        )
         targets = dict(self._targets.get(task, {}))
         observations = _TaskObservations(
-            task, until_ms, state, targets, self._samples(), tuple(seconds), self._operations_of(task)
+            task, until_ms, state, targets, self._samples(), tuple(traffic_seconds), self._operations_of(task)
         )
         return await WORKER_THREAD_BUDGET.run_in_thread(
             caller_queue_class(), self._summarize, observations, MAX_LIVE_SECONDS
@@ -214,8 +219,8 @@ class ReportStore:
 
     def _flush(self) -> None:
         with self._lock:
-            while self._unwritten:
-                observations = self._unwritten.popleft()
+            while self._pending_writes:
+                observations = self._pending_writes.popleft()
                 task = observations.task
                 try:
                     self._folder.mkdir(mode=0o700, exist_ok=True)
@@ -238,7 +243,7 @@ class ReportStore:
             task_with_runs,
             observations.ended_ms,
             observations.samples,
-            observations.seconds,
+            observations.traffic_seconds,
             max_seconds,
         )
         return replace(summary, operations=observations.operations)
@@ -247,11 +252,11 @@ class ReportStore:
         return self._folder / f"{task}.msgpack"
 
     def _delete_oldest(self) -> None:
-        files = sorted(
-            ((path.stat(), path) for path in self._folder.iterdir()), key=lambda entry: -entry[0].st_mtime_ns
-        )
+        stats = {path: path.stat() for path in self._folder.iterdir()}
+        newest_first = sorted(stats, key=lambda path: -stats[path].st_mtime_ns)
         total_bytes = 0
-        for index, (stat, path) in enumerate(files):
-            total_bytes += stat.st_size
-            if index and (index >= limits.MAX_FINISHED_TASKS or total_bytes > _MAX_TOTAL_BYTES):
+        for index, path in enumerate(newest_first):
+            total_bytes += stats[path].st_size
+            is_over_limit = index >= limits.MAX_FINISHED_TASKS or total_bytes > _MAX_TOTAL_BYTES
+            if index > 0 and is_over_limit:  # The newest file is always kept.
                 path.unlink(missing_ok=True)

@@ -15,7 +15,7 @@ from raftchaos.telemetry.counts import PeerCounters
 
 
 class Reporting:
-    """The audit trail and the notifiers. It must be created before the first command is applied."""
+    """The audit trail and the notifiers. Create this before the peer applies its first log entry."""
 
     def __init__(
         self,

@@ -19,7 +19,12 @@ class ShutdownMonitor:
         self._machine = machine
 
     async def wait(self, running: asyncio.Task[None], stop_requested: asyncio.Event) -> None:
-        """Return when a shutdown is requested, or raise the error that forces one, such as a failure of `running`."""
+        """Return when a shutdown is requested, or raise the error that forces one.
+
+        Args:
+            running: The asyncio task that runs the peer's components. Its failure is one such error.
+            stop_requested: The event that requests a shutdown.
+        """
         wake = asyncio.Event()
         self._replica.on_change(wake.set)
         self._replica.on_applied(wake.set)
@@ -38,7 +43,11 @@ class ShutdownMonitor:
             stop_waiter.cancel()
 
     def check(self) -> None:
-        """Raise an error if this peer is incompatible, removed or superseded, or if its replica has stopped."""
+        """Raise an error if this peer cannot continue.
+
+        That is the case if its release is incompatible with the cluster, it has been removed, a copy of it has taken
+        its place, or its Raft replica has stopped.
+        """
         replica = self._replica
         if self._machine.incompatibility_reason:
             hint = "upgrade this peer to the release that the others run"
@@ -60,9 +69,10 @@ class ShutdownMonitor:
         return identity is not None and identity.was_admitted and self._replica.removed
 
     def _check_superseded(self) -> None:
-        """Raise `Conflict` if a later start of this peer has registered, necessarily from a copy of this directory.
+        """Raise `Conflict` if a later start (incarnation) of this peer has registered with the cluster.
 
-        The next start from this directory can register again, but does not vote until it has caught up.
+        Such a start can only have used a copy of this data directory. The next start from this directory can register
+        again, but does not vote until it has caught up.
         """
         identity = self._directory.identity
         node = self._machine.state.nodes.get(self._replica.name)
@@ -78,10 +88,10 @@ class ShutdownMonitor:
             )
 
 
-async def await_unwrapped(running: asyncio.Task[None]) -> None:
+async def await_unwrapped(task: asyncio.Task[None]) -> None:
     """Await a task. If it raises an exception group, raise the group's first exception instead."""
     try:
-        await running
+        await task
     except BaseExceptionGroup as group:
         error: BaseException = group
         while isinstance(error, BaseExceptionGroup):

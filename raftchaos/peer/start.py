@@ -30,8 +30,8 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
     """Run a peer until SIGTERM or SIGINT, and return the exit code 0.
 
     Args:
-        eager: Whether an experiment is about to be submitted. If so, the validator and probe processes start in
-            parallel with the peer instead of on demand.
+        eager: Whether an experiment is about to be submitted. If so, the child processes that validate documents and
+            run probes start in parallel with the peer instead of on demand.
 
     Raises:
         RaftchaosError: If an error stops the peer.
@@ -59,7 +59,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             with contextlib.suppress(OSError):  # The peer retries later, and reports the error then.
                 # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
-            # Imports create long-lived objects, and garbage collection would take a seventh of the import time.
+            # Imports create only long-lived objects, so pausing garbage collection saves a seventh of the import time.
             gc.disable()
             from raftchaos.peer.main import run
 

@@ -1,4 +1,7 @@
-"""The backend of the toxiproxy-compatible API, which maps its proxy operations to this node's proxies."""
+"""The backend of the toxiproxy-compatible API, which maps its proxy operations to this node's proxies.
+
+A *toxic* is toxiproxy's term for a fault on a proxy. A *task* is an experiment that the cluster has accepted.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,12 @@ class PeerToxiproxyBackend:
         return await self._proxies.records()
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:
-        """Add a proxy without TLS. If `keep` is false, it is not written to disk yet."""
+        """Add a proxy without TLS.
+
+        Args:
+            called: The name by which toxiproxy clients call the proxy.
+            keep: Whether to write the proxy to disk now. If false, the next `persist` writes it.
+        """
         _refuse_tls(ProxyRecord(name, listen, upstream, None))
         return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).to_record()
 
@@ -72,7 +80,10 @@ class PeerToxiproxyBackend:
 
 
 def _refuse_tls(proxy: ProxyRecord) -> None:
-    """Raise `Refused` for a proxy with TLS, because changing its addresses would expose its clients' credentials."""
+    """Raise `Refused` for a proxy with TLS.
+
+    Such a proxy sees decrypted traffic, so redirecting it to another server would expose its clients' credentials.
+    """
     if proxy.sees_decrypted_traffic:
         message = f"the proxy {proxy.name} uses TLS, so this API can change only its toxics"
         raise Refused(message, hint="`raftchaos proxy` adds and removes such proxies")

@@ -58,9 +58,9 @@ def main() -> None:
     gc.freeze()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Let the kernel reap the workers.
     while True:
-        message, (*connections,), _, _ = socket.recv_fds(control_socket, 1, 1)
+        message, connections, _flags, _address = socket.recv_fds(control_socket, 1, 1)
         if not message:
-            del zones
+            del zones  # Until here, this reference has kept the time zones in `ZoneInfo`'s cache.
             return
         if os.fork() == 0:
             control_socket.close()
@@ -92,8 +92,8 @@ def _serve(connection: socket.socket) -> None:
         resource.setrlimit(resource.RLIMIT_DATA, (limits.VALIDATION_MEMORY_BYTES, limits.VALIDATION_MEMORY_BYTES))
         sandbox.seal()
         with connection, connection.makefile("rb") as stream:
-            while size := stream.read(LENGTH_PREFIX_BYTES):
-                function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(size)))
+            while length_prefix := stream.read(LENGTH_PREFIX_BYTES):
+                function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(length_prefix)))
                 # On expiry, the signal kills this worker.
                 signal.setitimer(signal.ITIMER_PROF, limits.VALIDATION_CPU_SECONDS)
                 response = _call_and_encode(pkgutil.resolve_name(function_name), arguments)
@@ -109,7 +109,7 @@ def _serve(connection: socket.socket) -> None:
 
 def _call_and_encode(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
     try:
-        # Unlike `pack`, JSON preserves the order of parameters.
+        # JSON is used because it preserves the order of parameters, which the usual encoding of records does not.
         response = STATUS_OK + msgspec.json.encode(function(*arguments))
     except RaftchaosError as error:
         response = STATUS_INVALID + msgspec.json.encode(error.problem())

@@ -2,6 +2,11 @@
 
 The *reaper* is the watchdog process that reverts all faults if the main process dies. The *analyst* is the child
 process that records metrics and detects anomalies.
+
+The *agent* decides which faults should be active on this node. It may keep them active only while the node holds a
+*lease*, a time-limited permission from the leader. The *data plane* groups the proxies, the fault executor and the
+reaper. *Toxics* are faults that were created through the toxiproxy-compatible API. A *load* is a stream of requests
+that raftchaos sends to a service, and a *halt* is an emergency stop.
 """
 
 from __future__ import annotations
@@ -91,8 +96,9 @@ class Peer:
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
         name = settings.name
         data_dir = settings.data_dir
-        # The registry and the Raft configuration index at the last update of the members' addresses.
-        self._address_inputs: tuple[object, int] = ({}, 0)
+        # The nodes and the Raft configuration index at the last update of the members' addresses.
+        self._last_nodes: object = {}
+        self._last_configuration_index = 0
         self.counts = PeerCounters()
         peer = PeerContext(
             name,
@@ -242,10 +248,11 @@ class Peer:
         while self.machine.internal_errors:
             LOGGER.error("a bug in raftchaos: %s", self.machine.internal_errors.popleft())
         nodes = self.machine.state.nodes
-        configuration = self.replica.configuration_index
-        if self._address_inputs[0] is nodes and self._address_inputs[1] == configuration:
+        configuration_index = self.replica.configuration_index
+        if self._last_nodes is nodes and self._last_configuration_index == configuration_index:
             return
-        self._address_inputs = nodes, configuration
+        self._last_nodes = nodes
+        self._last_configuration_index = configuration_index
         for name, node in nodes.items():
             if node.incarnation and name != self._settings.name:
                 self.replica.set_address(name, node.raft_address)
@@ -269,9 +276,10 @@ class Peer:
         await self.api.start(host, port, access_policy, tls)
         try:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
-        except HostEnvironmentError as error:  # Any local user can cause this error in /tmp, so it is not fatal.
+        # Any local user can cause this by occupying the path in /tmp, so it is not fatal.
+        except HostEnvironmentError as error:
             LOGGER.warning(
-                "there is no socket for the local user, who therefore needs a token: %s; %s", error, error.hint
+                "cannot create the local Unix socket, so local commands need a token: %s; %s", error, error.hint
             )
         if (listen := self._settings.toxiproxy_listen) is not None:
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
@@ -314,7 +322,8 @@ class Peer:
     async def _show_join_hint(self) -> None:
         """Show how other peers can join, if this peer is the only voter.
 
-        A join token is a secret, so it is printed only to a terminal. A log gets the command that creates one.
+        A join token is a secret, so it is printed only to a terminal. Without a terminal, the command that creates a
+        token is logged instead.
         """
         if list(self.replica.status().quorum.voters) != [self._settings.name]:
             return

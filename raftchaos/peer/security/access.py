@@ -1,4 +1,8 @@
-"""Issues tokens and certificates for the API, and checks the requests of peers that want to join."""
+"""Issues tokens and certificates for the API, and checks the requests of peers that want to join.
+
+A CA is a certificate authority. A *voter* is a peer that takes part in elections; only voters hold the key of the
+cluster's CA.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +51,8 @@ class AccessManager:
         identity = self._require_identity()
         authority = self.signing_authority()
         token = new_api_token()
-        # The certificate is listed as a token whose secret has been discarded.
+        # The certificate is recorded as a token, so that it can be listed and revoked. That token's secret is never
+        # used.
         subject = Subject(identity.cluster, role, (name,), token.id)
         chain = authority.sign(request.encode(), subject, hosts=[], now=identity.now(), seconds=seconds).decode()
         await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
@@ -66,7 +71,7 @@ class AccessManager:
     async def rotate_ca(self) -> str:
         """Start a CA rotation by creating and trusting a new CA, and return its fingerprint."""
         identity = self._require_identity()
-        self.signing_authority()
+        self.signing_authority()  # Raises if this peer cannot sign.
         authority = CertificateAuthority.create(identity.cluster)
         try:
             async with asyncio.timeout(limits.WRITE_TIMEOUT):
@@ -100,21 +105,29 @@ class AccessManager:
                 hint="start the peer with an empty data directory (--data-dir)",
             )
         wants_certificate = bool(body.request)
-        if wants_certificate != (self.identity is not None and not self.identity.uses_external_ca):
+        cluster_has_own_ca = self.identity is not None and not self.identity.uses_external_ca
+        if wants_certificate != cluster_has_own_ca:
+            request_phrase = (
+                "requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"
+            )
             raise Refused(
-                f"this cluster {self._describe_tls_mode()}, and {body.name} "
-                + ("requests a certificate from the cluster's CA" if wants_certificate else "requests no certificate"),
+                f"this cluster {self._describe_tls_mode()}, and {body.name} {request_phrase}",
                 hint="start the joining peer with the same --insecure, --tls-cert, "
                 "--tls-key and --tls-ca options as the other peers",
             )
         if not wants_certificate:
             return None
-        self.signing_authority()
-        subject_alt_names(body.hosts)
+        self.signing_authority()  # Raises if this peer cannot sign.
+        subject_alt_names(body.hosts)  # Raises if a host name is invalid.
         return public_key_digest(public_key_from_csr(body.request.encode()))
 
     def signing_authority(self) -> CertificateAuthority:
-        """Return the signing CA with its key. Raises `Refused`, naming the voters to ask, if the key is not here."""
+        """Return the CA that signs certificates, with its key.
+
+        Raises:
+            Refused: If the CA is external, or if this peer lacks the key. In the latter case, the error names the
+                voters to ask instead.
+        """
         identity = self._require_identity()
         if identity.uses_external_ca:
             raise Refused(
@@ -149,6 +162,6 @@ class AccessManager:
         if self.identity is None:
             raise Refused(
                 "this cluster runs with --insecure: it has no certificates, and its tokens would protect nothing",
-                hint="for a secure cluster start its peers without --insecure",
+                hint="to secure a cluster, start its peers without --insecure",
             )
         return self.identity

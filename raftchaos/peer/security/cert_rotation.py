@@ -1,8 +1,9 @@
 """Keeps a running peer's certificates valid, and rotates the cluster's certificate authority (CA).
 
 Every peer trusts the CAs in the replicated state, renews its certificate in time, and reports which CAs it trusts and
-which one issued its certificate. Voters also fetch the CAs' private keys. From these reports the leader advances a
-rotation: the new CA starts signing once all nodes trust it, and the old CA is dropped once no node uses it.
+which one issued its certificate. *Voters*, the peers that take part in elections, also fetch the CAs' private keys. The
+leader uses the reports to advance a rotation: the new CA starts signing once all nodes trust it, and the old CA is
+dropped once no node uses it.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class CertificateRequest(PeerMessage, frozen=True):
 
 
 class CertificateResponse(PeerMessage, frozen=True):
-    """A signed certificate followed by that of its CA, as PEM."""
+    """A signed certificate followed by the certificate of its CA, as PEM."""
 
     chain: str
 
@@ -94,10 +95,10 @@ class CertificateManager:
             await wait_for_event(self._wake, POLL_INTERVAL_SECONDS)
             await asyncio.sleep(max(0.0, next_check_at - self._peer.clock.boot()))
 
-    def _log_problem(self, problem: str | None, unexpected: BaseException | None = None) -> None:
-        """Log a problem unless it is the same as the last one. An `unexpected` error is logged with its traceback."""
+    def _log_problem(self, problem: str | None, unexpected_error: BaseException | None = None) -> None:
+        """Log a problem unless it is the same as the last one. `unexpected_error` is logged with its traceback."""
         if problem and problem != self._last_problem:
-            LOGGER.warning("cannot update this peer's certificates: %s", problem, exc_info=unexpected)
+            LOGGER.warning("cannot update this peer's certificates: %s", problem, exc_info=unexpected_error)
         self._last_problem = problem
 
     async def _reconcile(self) -> None:
@@ -113,17 +114,19 @@ class CertificateManager:
         if not self._state_has_cluster_ca():
             await self._publish_first_ca()
             return
-        trusted = {fingerprint: authority.certificate for fingerprint, authority in access.authorities.items()}
-        if not self._identity.trusts_exactly(trusted) and await asyncio.to_thread(self._identity.set_trusted, trusted):
-            LOGGER.info("trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted))
+        trusted_cas = {fingerprint: authority.certificate for fingerprint, authority in access.authorities.items()}
+        if not self._identity.trusts_exactly(trusted_cas) and await asyncio.to_thread(
+            self._identity.set_trusted, trusted_cas
+        ):
+            LOGGER.info("this peer now trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted_cas))
         if not self._stale_keys_removed:  # An earlier start may have left the key of a CA that was never trusted.
             self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
             self._stale_keys_removed = True
-        missing_keys = self._fetch_keys(list(trusted))
+        missing_keys = self._fetch_keys(list(trusted_cas))
         if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
             await self._renew(access.signer)
         await self._report(missing_keys)
-        if self._peer.log.status().leader_ready and len(trusted) > 1:
+        if self._peer.log.status().leader_ready and len(trusted_cas) > 1:
             await self._advance_rotation()
 
     # ---- The first CA
@@ -142,12 +145,14 @@ class CertificateManager:
 
     # ---- CA keys, which only voters receive, and only over Raft connections
 
-    def _fetch_keys(self, trusted: list[str]) -> list[str]:
+    def _fetch_keys(self, trusted_fingerprints: list[str]) -> list[str]:
         """Request the CA keys that this voter lacks, and return their fingerprints. A non-voter deletes its keys."""
         if self._identity.name not in self._peer.log.status().quorum.voters:
             self._identity.folder.prune_authority_keys()
             return []
-        missing_keys = [fingerprint for fingerprint in trusted if self._identity.signer(fingerprint) is None]
+        missing_keys = [
+            fingerprint for fingerprint in trusted_fingerprints if self._identity.signer(fingerprint) is None
+        ]
         for fingerprint in missing_keys:
             self._broadcast(CaKeyRequest(fingerprint))
         return missing_keys
@@ -224,30 +229,38 @@ class CertificateManager:
     async def _report(self, missing_keys: list[str]) -> None:
         state = self._peer.state
         name = self._identity.name
-        reported = state.access.identities.get(name)
-        # A voter reports a CA only once it has the key, so a CA never signs while a single machine holds its key.
-        trusts = sorted(fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys)
+        last_report = state.access.identities.get(name)
+        # A voter reports that it trusts a CA only once it has the CA's key. The CA therefore starts signing only when
+        # all voters hold its key.
+        trusted_fingerprints = sorted(
+            fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys
+        )
         issuer = self._identity.fingerprint
-        is_up_to_date = reported is not None and (list(reported.trusted_fingerprints), reported.issuer) == (
-            trusts,
-            issuer,
+        is_up_to_date = (
+            last_report is not None
+            and list(last_report.trusted_fingerprints) == trusted_fingerprints
+            and last_report.issuer == issuer
         )
         if self._peer.node is not None and not is_up_to_date:
-            await self._propose(ReportIdentity(name, self._peer.incarnation, trusts, issuer))
+            await self._propose(ReportIdentity(name, self._peer.incarnation, trusted_fingerprints, issuer))
 
     # ---- CA rotation
 
     async def _advance_rotation(self) -> None:
         state = self._peer.state
         access = state.access
-        newest = list(access.authorities)[-1]
+        newest_fingerprint = list(access.authorities)[-1]
         reports = [access.identities.get(name) for name in state.nodes]
-        if access.signer != newest:
-            trusted_by_all = all(report is not None and newest in report.trusted_fingerprints for report in reports)
-            if trusted_by_all and self._identity.signer(newest) is not None:
-                await self._propose(SignWith(newest))
-        elif all(report is not None and report.issuer == newest for report in reports):
-            for old_fingerprint in [fingerprint for fingerprint in access.authorities if fingerprint != newest]:
+        if access.signer != newest_fingerprint:
+            is_trusted_by_all = all(
+                report is not None and newest_fingerprint in report.trusted_fingerprints for report in reports
+            )
+            if is_trusted_by_all and self._identity.signer(newest_fingerprint) is not None:
+                await self._propose(SignWith(newest_fingerprint))
+        elif all(report is not None and report.issuer == newest_fingerprint for report in reports):
+            for old_fingerprint in [
+                fingerprint for fingerprint in access.authorities if fingerprint != newest_fingerprint
+            ]:
                 await self._propose(DropAuthority(old_fingerprint))
 
     async def _propose(self, command: Command) -> None:

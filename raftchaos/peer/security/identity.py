@@ -84,7 +84,7 @@ class PeerIdentity:
         return self._clock.wall()
 
     def join_token(self) -> JoinToken | None:
-        """Return the join token that the peer was started with, if any. Raises like `load_join_token`."""
+        """Return the join token that the peer was started with, if any. Raises the errors of `load_join_token`."""
         return load_join_token(self._settings.token_file, self._token_text)
 
     # ---- Startup
@@ -101,16 +101,16 @@ class PeerIdentity:
         self.reload()
 
     def certificate_request(self) -> str:
-        """Return a certificate signing request as PEM. Its key never changes, and identifies this peer."""
+        """Return a certificate signing request as PEM. The peer's key never changes, so it identifies the peer."""
         return create_csr(self.folder.key(), self.name).decode()
 
     def accept_join(self, cluster: str, chain: str, authorities: str) -> None:
         """Install the certificates from a join response. Raises `Refused` if the certificate is not for this peer."""
         self.cluster = cluster
         if not self.uses_external_ca:
-            trusted = load_certificates(authorities.encode(), "the join response")
-            self.verify_chain(chain, trusted)
-            self.folder.write_authorities(trusted)
+            trusted_cas = load_certificates(authorities.encode(), "the join response")
+            self.verify_chain(chain, trusted_cas)
+            self.folder.write_authorities(trusted_cas)
             self.folder.write_certificate(chain.encode())
         self.reload()
 
@@ -118,7 +118,8 @@ class PeerIdentity:
         """Load the credentials after a restart. A peer that holds the CA key renews its certificate if that is due.
 
         Raises:
-            HostEnvironmentError: If there is no certificate, or one from an external CA is not currently valid.
+            HostEnvironmentError: If the peer has no certificate, or if its certificate is from an external CA and is
+                not currently valid.
         """
         self.cluster = cluster
         if not self.uses_external_ca:
@@ -132,19 +133,18 @@ class PeerIdentity:
 
     def _ensure_certificate(self) -> None:
         certificate = self.folder.certificate()
-        trusted = self.folder.authorities()
+        trusted_cas = self.folder.authorities()
         # Prefer the CA of the previous certificate, because other peers may not trust the newest CA yet.
         authority = self.signer(self.folder.issuer_fingerprint()) or self.signer()
-        if not trusted or (certificate is None and authority is None):
+        if not trusted_cas or (certificate is None and authority is None):
             raise HostEnvironmentError(
                 f"found no certificate in {self.folder.path}: the peer ran with --insecure, or files were deleted",
                 hint="restore the folder, or start the peer with --insecure again; `raftchaos backup` and `restore` "
                 "turn its data into a secure cluster",
             )
-        if not any(cluster_of(ca) == self.cluster for ca in trusted):
-            self.create_cluster_credentials(
-                self.cluster
-            )  # The peer has been made a new cluster of its own, which needs a new CA.
+        if not any(cluster_of(ca) == self.cluster for ca in trusted_cas):
+            # Disaster recovery has made this peer the founder of a new cluster, which needs a new CA.
+            self.create_cluster_credentials(self.cluster)
             return
         if certificate is not None:
             self._verify_own_certificate()
@@ -233,7 +233,7 @@ class PeerIdentity:
         self.reload()
 
     def install_certificate(self, chain: str) -> None:
-        """Install a certificate that another peer has signed. Raises like `verify_chain`."""
+        """Install a certificate that another peer has signed. Raises `Refused` if `verify_chain` rejects it."""
         self.verify_chain(chain, self.folder.authorities())
         self.folder.write_certificate(chain.encode())
         self._no_renewal_before = self._clock.boot() + MIN_RENEWAL_INTERVAL_SECONDS
@@ -268,8 +268,9 @@ class PeerIdentity:
     def renewal_due(self) -> bool:
         """Return whether this peer's certificate should be renewed.
 
-        This is false just after a certificate was received. If a new certificate already seems due for renewal, the
-        clocks of this peer and the signer differ by days, and renewing again would not help.
+        The result is false for `MIN_RENEWAL_INTERVAL_SECONDS` after a certificate was received. A new certificate can
+        seem due for renewal only if the clocks of this peer and the signer differ by days, and then renewing again
+        would not help.
         """
         return self._clock.boot() >= self._no_renewal_before and self.validity.is_renewal_due(self.now())
 

@@ -1,7 +1,7 @@
 """The client side of joining a cluster with a join token.
 
-The token contains the fingerprint of the cluster's CA, which authenticates the server. The joining peer proves over TLS
-that it holds the token, without ever sending the secret.
+The token contains the fingerprint of the cluster's certificate authority (CA), so the joining peer can authenticate the
+server. The joining peer proves over TLS that it holds the token, without ever sending the secret.
 """
 
 from __future__ import annotations
@@ -70,8 +70,8 @@ async def join_with_token(
 ) -> JoinAnswer:
     """Send a join request and return the response. The request goes only to servers of the token's cluster.
 
-    A peer that lacks the CA key names others that have it, and those are tried in turn. An error response from the
-    cluster is raised as its exception.
+    If the contacted peer lacks the CA's key, its response lists the peers that have the key. These peers are then tried
+    in turn. An error response from the cluster is raised as the corresponding exception.
 
     Args:
         trusted: The joining peer's external CAs as PEM. If empty, the CA is fetched from the server.
@@ -98,9 +98,9 @@ async def join_with_token(
         raise
 
 
-def _find_token_authority(trusted: bytes, token: JoinToken) -> bytes:
+def _find_token_authority(trusted_pem: bytes, token: JoinToken) -> bytes:
     """Return the trusted CA that has the token's fingerprint, as PEM. Raises `Refused` if there is none."""
-    for certificate in load_certificates(trusted, "--tls-ca"):
+    for certificate in load_certificates(trusted_pem, "--tls-ca"):
         if fingerprint_of(certificate) == token.fingerprint:
             return certificate_to_pem(certificate)
     raise Refused(

@@ -267,7 +267,7 @@ class Unlucky(PeerProcess):
 def test_another_user_who_takes_the_name_of_the_sockets_folder_keeps_no_peer_from_starting(cluster: Cluster) -> None:
     peer = cluster.peers["node-1"] = Unlucky("node-1", cluster.root)
     peer.start()
-    wait_until(lambda: "there is no socket for the local user" in peer.output(), 20, "it says so")
+    wait_until(lambda: "cannot create the local Unix socket" in peer.output(), 20, "it says so")
     assert "with mode 700" in peer.output()
     trust = ssl.create_default_context()
     trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE

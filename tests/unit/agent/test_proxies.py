@@ -268,8 +268,8 @@ async def test_a_certificate_of_its_own_stays_the_same(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("listen", "upstream", "key", "message"),
     [
-        ("127.1.0.1:443", "api.pay.test:443", "", "must have https:// and a host name"),
-        ("127.1.0.1:443", "https://192.0.2.1", "", "must have https:// and a host name"),
+        ("127.1.0.1:443", "api.pay.test:443", "", "requires an https:// service address with a host name"),
+        ("127.1.0.1:443", "https://192.0.2.1", "", "requires an https:// service address with a host name"),
         ("127.1.0.1:443", "https://api.pay.test", "/tls.key", "no key may be given"),
         ("127.1.0.1:8443", "https://api.pay.test", "", "with the port 443, such as 127.1.0.1:443"),
         ("0.0.0.0:443", "https://api.pay.test", "", "expected a loopback address"),
@@ -290,7 +290,7 @@ async def test_a_certificate_of_its_own_needs(
     [
         ("require", "", UP, "expected starttls or refuse"),
         ("refuse", "", "https://db.test", "for https://db.test: the service must be the HOST:PORT"),
-        ("refuse", "/tls.crt", UP, "tls refuse takes no certificate"),
+        ("refuse", "/tls.crt", UP, "the TLS mode 'refuse' takes no certificate"),
         ("starttls", "", UP, "requires certificate and key files"),
         ("starttls", "auto", UP, "requires certificate and key files"),
     ],

@@ -63,7 +63,7 @@ def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
     values: dict[str, Any] = {
         "node": "a",
         "incarnation": 7,
-        "registered": NODE,
+        "registry_entry": NODE,
         "state": state,
         "now": 100.0,
         "lease_epoch": 1,
@@ -133,22 +133,24 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ),
     (
         "with what it did",
-        view(run(RunStatus.ACTIVE, incarnation=6), reverted={str(RUN): EFFECT}),
+        view(run(RunStatus.ACTIVE, incarnation=6), reverted_runs={str(RUN): EFFECT}),
         [ReportFinished(RUN, INTERRUPTED, "peerRestarted", EFFECT)],
     ),
     (
         "a one-shot run that an earlier start has done is told as done",
-        view(run(RunStatus.GRANTED, incarnation=6), reverted={str(RUN): EFFECT}, one_shot_injected={str(RUN): True}),
+        view(
+            run(RunStatus.GRANTED, incarnation=6), reverted_runs={str(RUN): EFFECT}, one_shot_injected={str(RUN): True}
+        ),
         [ReportFinished(RUN, RunStatus.DONE, "", EFFECT)],
     ),
     (
         "one that it may have done has failed, so that it is not attempted again",
-        view(CANCELLED, reverted={str(RUN): ()}, one_shot_injected={str(RUN): False}),
+        view(CANCELLED, reverted_runs={str(RUN): ()}, one_shot_injected={str(RUN): False}),
         [ReportFinished(RUN, RunStatus.FAILED, ONE_SHOT_OUTCOME_UNKNOWN)],
     ),
     (
         "what cannot be switched on again has failed",
-        view(ACTIVE, here=ON, ended_early={str(RUN): "no"}),
+        view(ACTIVE, here=ON, early_end_reasons={str(RUN): "no"}),
         [Revert(RUN, RunStatus.FAILED, "no")],
     ),
     ("a grant waits for the executor", view(GRANTED, executor_ready=False), []),
@@ -157,11 +159,11 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("cancelled before it began", view(CANCELLED), [ReportFinished(RUN, INTERRUPTED, "cancelled")]),
     (
         "what the journal knows is not injected again",
-        view(GRANTED, reverted={str(RUN): EFFECT}),
+        view(GRANTED, reverted_runs={str(RUN): EFFECT}),
         [ReportFinished(RUN, INTERRUPTED, "leaseEnded", EFFECT)],
     ),
-    ("nor what is open in it", view(GRANTED, unfinished=frozenset({str(RUN)})), []),
-    ("nothing happens for a start that is not registered", view(GRANTED, registered=None), []),
+    ("nor what is open in it", view(GRANTED, unfinished_runs=frozenset({str(RUN)})), []),
+    ("nothing happens for a start that is not registered", view(GRANTED, registry_entry=None), []),
     ("what is on is told", view(GRANTED, here=ON), [ReportActive(RUN)]),
     ("once", view(ACTIVE, here=ON), []),
     ("its time is over", view(ACTIVE, here=ON, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
@@ -181,7 +183,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ("its task is gone", view(here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
     (
         "the reaper has reverted it",
-        view(ACTIVE, here=ON, reverted={str(RUN): EFFECT}),
+        view(ACTIVE, here=ON, reverted_runs={str(RUN): EFFECT}),
         [Revert(RUN, INTERRUPTED, "leaseEnded")],
     ),
     ("an injection under way is let be", view(CANCELLED, here=local(LocalRunPhase.STARTING)), []),
@@ -193,9 +195,13 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ),
     ("what is done once lasts until its targets are back", view(ACTIVE, here=ONCE), []),
     ("is told like others", view(GRANTED, here=ONCE), [ReportActive(RUN)]),
-    ("is over then", view(ACTIVE, here=ONCE, ended_early={str(RUN): TARGET_RECOVERED}), [Revert(RUN, RunStatus.DONE)]),
+    (
+        "is over then",
+        view(ACTIVE, here=ONCE, early_end_reasons={str(RUN): TARGET_RECOVERED}),
+        [Revert(RUN, RunStatus.DONE)],
+    ),
     ("or after its time", view(ACTIVE, here=ONCE, now=120.0), [Revert(RUN, RunStatus.DONE)]),
-    ("needs no lease", view(ACTIVE, here=ONCE, lease_seconds_left=0.0, reverted={str(RUN): ()}), []),
+    ("needs no lease", view(ACTIVE, here=ONCE, lease_seconds_left=0.0, reverted_runs={str(RUN): ()}), []),
     ("is done, whoever ends it", view(CANCELLED, here=ONCE), [Revert(RUN, RunStatus.DONE)]),
     ("also by a halt", view(ACTIVE, here=ONCE, halted=True), [Revert(RUN, RunStatus.DONE)]),
     (
@@ -270,7 +276,7 @@ def test_a_node_takes_one_place_of_an_offered_step(status: RunStatus, asks: bool
 
 @pytest.mark.parametrize("node", [replace(NODE, drained=True), replace(NODE, status=NodeStatus.FAILED), None])
 def test_a_node_that_may_have_no_new_runs_asks_for_none(node: Node | None) -> None:
-    assert reconcile(view(PLANNED, registered=node)).actions == ()
+    assert reconcile(view(PLANNED, registry_entry=node)).actions == ()
 
 
 @st.composite
@@ -299,8 +305,8 @@ def views(draw: st.DrawFn) -> View:
         executor_ready=draw(st.booleans()),
         halted=draw(st.booleans()),
         stopping=draw(st.booleans()),
-        reverted=draw(st.sampled_from([{}, {str(RUN): EFFECT}])),
-        unfinished=draw(st.sampled_from([frozenset(), frozenset({str(RUN)})])),
+        reverted_runs=draw(st.sampled_from([{}, {str(RUN): EFFECT}])),
+        unfinished_runs=draw(st.sampled_from([frozenset(), frozenset({str(RUN)})])),
         grant_epochs=draw(st.sampled_from([{}, {RUN: EXPIRED_EPOCH}, {RUN: 1}, {RUN: 2}])),
     )
     return halted(seen) if draw(st.booleans()) else seen
@@ -326,8 +332,8 @@ def test_properties_of_every_decision(seen: View) -> None:
             assert not seen.stopping
             assert here is None
             assert seen.grant_epochs.get(RUN, seen.lease_epoch) == seen.lease_epoch
-            assert str(RUN) not in seen.reverted
-            assert str(RUN) not in seen.unfinished
+            assert str(RUN) not in seen.reverted_runs
+            assert str(RUN) not in seen.unfinished_runs
     if (
         here is not None
         and here.phase is LocalRunPhase.ACTIVE
@@ -337,6 +343,6 @@ def test_properties_of_every_decision(seen: View) -> None:
     for action in decision.actions:
         if isinstance(action, ReportFinished) and here is None:
             assert seen.earlier_faults_reverted
-            assert str(RUN) not in seen.unfinished
+            assert str(RUN) not in seen.unfinished_runs
         if isinstance(action, Forget | ReportFinished) and here is not None:
             assert here.phase is LocalRunPhase.REVERTED or here.stuck
