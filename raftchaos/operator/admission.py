@@ -2,6 +2,9 @@
 
 It is a mutating webhook, because only mutating webhooks run before the API server validates a resource against its
 schema. Users therefore see all problems at once, with the same messages as from `raftchaos validate`.
+
+The *applied-by annotation* is a signed record of the user who last changed a resource's spec. A *scenario* is a
+reusable set of faults to which an experiment can refer.
 """
 
 from __future__ import annotations
@@ -129,16 +132,16 @@ def _response_if_unchanged(request: Mapping[str, Any]) -> Json | None:
 
     If the spec is unchanged, the previous applied-by annotation is preserved.
     """
-    new = request.get("object")
-    old = request.get("oldObject")
-    if not new or "deletionTimestamp" in new["metadata"]:
+    new_manifest = request.get("object")
+    old_manifest = request.get("oldObject")
+    if not new_manifest or "deletionTimestamp" in new_manifest["metadata"]:
         return {"allowed": True}
-    if not old or old.get("spec") != new.get("spec"):
+    if not old_manifest or old_manifest.get("spec") != new_manifest.get("spec"):
         return None
-    old_annotation = (old["metadata"].get("annotations") or {}).get(APPLIED_BY_ANNOTATION)
-    new_annotation = (new["metadata"].get("annotations") or {}).get(APPLIED_BY_ANNOTATION)
+    old_annotation = (old_manifest["metadata"].get("annotations") or {}).get(APPLIED_BY_ANNOTATION)
+    new_annotation = (new_manifest["metadata"].get("annotations") or {}).get(APPLIED_BY_ANNOTATION)
     if old_annotation and new_annotation != old_annotation:
-        return {"allowed": True, **_patch_fields(_annotation_patch(new, old_annotation))}
+        return {"allowed": True, **_patch_fields(_annotation_patch(new_manifest, old_annotation))}
     return {"allowed": True}
 
 
@@ -146,9 +149,8 @@ def _annotation_patch(manifest: Json, annotation: str) -> list[Json]:
     """Return a JSON Patch that sets the applied-by annotation."""
     if not manifest["metadata"].get("annotations"):
         return [{"op": "add", "path": "/metadata/annotations", "value": {APPLIED_BY_ANNOTATION: annotation}}]
-    return [
-        {"op": "add", "path": f"/metadata/annotations/{APPLIED_BY_ANNOTATION.replace('/', '~1')}", "value": annotation}
-    ]
+    escaped_name = APPLIED_BY_ANNOTATION.replace("/", "~1")  # As JSON Pointer (RFC 6901) requires.
+    return [{"op": "add", "path": f"/metadata/annotations/{escaped_name}", "value": annotation}]
 
 
 def _patch_fields(patch: list[Json]) -> Json:

@@ -34,7 +34,13 @@ class ApiServerClient:
     """A client that authenticates as a service account. Use it as an asynchronous context manager."""
 
     def __init__(self, url: str, account: Path = SERVICE_ACCOUNT) -> None:
-        """Create a client. The `account` directory is read only for HTTPS, since `kubectl proxy` needs no login."""
+        """Create a client.
+
+        Args:
+            url: The URL of the API server.
+            account: The directory with the service account's credentials. It is not read for a plain HTTP URL, which
+                leads to `kubectl proxy` and needs no login.
+        """
         uses_tls = url.lower().startswith("https:")
         self._blocking_client = Kubernetes(
             url.rstrip("/"), account if uses_tls else None, _REQUEST_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES
@@ -64,18 +70,18 @@ class ApiServerClient:
         """Return the resource at an API path."""
         return await self.request("GET", path)
 
-    async def merge_patch(self, path: str, current: Json, patch: Json, *, strategic: bool = False) -> Json:
+    async def merge_patch(self, path: str, current_resource: Json, patch: Json, *, strategic: bool = False) -> Json:
         """Apply a merge patch to a resource, provided that it is unchanged, and return the updated resource.
 
         Args:
-            current: The resource as it was last read.
+            current_resource: The resource as it was last read.
             strategic: Merge lists by the names of their elements instead of replacing them. Only built-in resource
                 types support this.
 
         Raises:
             ApiServerFailed: The request failed. The status is 409 if the resource has changed since it was read.
         """
-        version = {"resourceVersion": current["metadata"]["resourceVersion"]}
+        version = {"resourceVersion": current_resource["metadata"]["resourceVersion"]}
         body = {**patch, "metadata": {**patch.get("metadata", {}), **version}}
         patch_type = "strategic-merge" if strategic else "merge"
         return await self.request("PATCH", path, body, f"application/{patch_type}-patch+json")

@@ -5,6 +5,9 @@ editor of the resource can write that annotation, so it is signed with an HMAC. 
 webhook's URL path. The operators generate the key, and only Kubernetes administrators can read it.
 
 `ExperimentAuthorizer` asks the API server whether that user may affect the experiment's pods and nodes.
+
+A *scenario* is a reusable set of faults to which an experiment can refer. The *peers* are the raftchaos processes that
+run the experiment.
 """
 
 from __future__ import annotations
@@ -32,8 +35,8 @@ APPLIED_BY_ANNOTATION: Final = "raftchaos.io/applied-by"
 _MAX_CREATION_SKEW_MS: Final = 300_000
 """The maximum difference between the time of a record and the creation time of its resource.
 
-A resource has no UID yet when it is created, so only the time distinguishes its record from that of an earlier resource
-with the same name. The two times come from different clocks.
+A new resource has no UID when the webhook sees it. Only the time then shows that a record was not copied from an
+earlier resource with the same name. Some tolerance is needed, because the two times come from different clocks.
 """
 
 _UNKNOWN_USER_MESSAGE: Final = (
@@ -106,8 +109,8 @@ def verify_applied_by(manifest: Json, key: str) -> AppliedByRecord | None:
         record = from_plain(fields, AppliedByRecord)
         metadata = manifest["metadata"]
         created_ms = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() * 1000
-        made_at_creation = not record.resource_uid and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
-        return record if made_at_creation or record.resource_uid == metadata["uid"] else None
+        was_made_at_creation = not record.resource_uid and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
+        return record if was_made_at_creation or record.resource_uid == metadata["uid"] else None
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
 
@@ -143,6 +146,8 @@ class ExperimentAuthorizer:
     async def authorize_start(self, manifest: Json, experiment: Json, scenarios: Sequence[Json]) -> Impersonation:
         """Check that a resource may start, and return the identity under which the peers must run it.
 
+        In that identity, `spared` lists the protected namespaces, and `within` confines an unknown user to a namespace.
+
         Args:
             manifest: The resource as the API server returned it.
             experiment: The document that the peers will receive, together with `scenarios`.
@@ -160,9 +165,8 @@ class ExperimentAuthorizer:
             return replace(record.user, spared=self._protected_namespaces)
         name = manifest["metadata"]["name"]
         namespace = manifest["metadata"]["namespace"]
-        await self.check_namespaces(
-            None, namespace, (await analyze_experiment(namespace, experiment, name, scenarios)).namespaces
-        )
+        analysis = await analyze_experiment(namespace, experiment, name, scenarios)
+        await self.check_namespaces(None, namespace, analysis.namespaces)
         return Impersonation(within=namespace, spared=self._protected_namespaces)
 
     async def reauthorize(self, manifest: Json) -> None:
@@ -176,8 +180,8 @@ class ExperimentAuthorizer:
     ) -> None:
         """Raise Refused unless the user may affect all target namespaces. May raise ApiServerFailed.
 
-        An unknown user (None) may affect only the resource's own namespace. Creating the resource has proved that
-        right.
+        An unknown user (None) may affect only the resource's own namespace. That much is safe, because Kubernetes has
+        allowed the user to create the resource there.
         """
         if user is None:
             if set(target_namespaces) != {own_namespace}:
@@ -186,9 +190,10 @@ class ExperimentAuthorizer:
                 )
             return
         for target_namespace in target_namespaces:
-            if not is_allowed(
-                await self._server.request("POST", ACCESS_REVIEWS_PATH, build_access_review(user, target_namespace))
-            ):
+            review = await self._server.request(
+                "POST", ACCESS_REVIEWS_PATH, build_access_review(user, target_namespace)
+            )
+            if not is_allowed(review):
                 raise Refused(
                     describe_denial(user.user, target_namespace),
                     hint="contact the administrator of your Kubernetes roles",

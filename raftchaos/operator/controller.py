@@ -1,8 +1,10 @@
 """The operator's reconciliation loop, which repeatedly performs the next action that each resource needs.
 
-"The cluster" means the raftchaos peers, which run a ChaosOrchestration resource as a task or a schedule. A failed
-action is retried because the resource still calls for it. The loop keeps no state that it cannot rebuild from the
-resources, so the operator may be killed at any moment.
+"The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a *task* (one
+execution) or a *schedule* (recurring executions).
+
+If an action fails, the resource stays unchanged, so a later pass chooses the same action again. The loop keeps no state
+that it cannot rebuild from the resources, so the operator may be killed at any moment.
 """
 
 from __future__ import annotations
@@ -126,16 +128,20 @@ class ExperimentController:
         """Perform the next action of every resource that is not deferred. Return whether any resource needs one."""
         now = self._clock.wall()
         resources = self._informer.resources
-        pending = [
+        pending_actions = [
             (resource, action)
             for resource in resources
             if (action := next_action(resource, now)) is not ReconcileAction.NOTHING
         ]
         self._resource_errors.retain_only({resource.uid for resource in resources})
-        self._deferred_until = {version: until for version, until in self._deferred_until.items() if until > now}
-        ready = [(resource, action) for resource, action in pending if resource.version not in self._deferred_until]
+        self._deferred_until = {
+            version: deferred_until for version, deferred_until in self._deferred_until.items() if deferred_until > now
+        }
+        due_actions = [
+            (resource, action) for resource, action in pending_actions if resource.version not in self._deferred_until
+        ]
         tasks: Mapping[str, TaskRow] | None = None
-        if any(action not in _OFFLINE_ACTIONS for _, action in ready):
+        if any(action not in _OFFLINE_ACTIONS for _, action in due_actions):
             try:
                 tasks = await self._list_unfinished_tasks()
                 self._cluster_errors.report("cluster", "")
@@ -144,9 +150,9 @@ class ExperimentController:
                 self._metrics.record_error(error.spec.code)
                 self._outage_message = _NO_QUORUM_MESSAGE if isinstance(error, _TRANSIENT_ERRORS) else str(error)
         async with asyncio.TaskGroup() as group:
-            for resource, action in ready:
+            for resource, action in due_actions:
                 group.create_task(self._reconcile(resource, action, tasks))
-        return bool(pending)
+        return bool(pending_actions)
 
     async def _list_unfinished_tasks(self) -> dict[str, TaskRow]:
         """Return all unfinished tasks by ID.
@@ -154,7 +160,7 @@ class ExperimentController:
         Raises:
             RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
         """
-        await self._client.status(strong=True)
+        await self._client.status(strong=True)  # Raises if there is no quorum.
         tasks: dict[str, TaskRow] = {}
         cursor = ""
         while True:
@@ -162,6 +168,7 @@ class ExperimentController:
             unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL_TASK_STATUSES}
             tasks |= unfinished_in_page
             cursor = page.next
+            # Unfinished tasks are listed first, so a finished one marks the end.
             if not cursor or len(unfinished_in_page) < len(page.tasks):
                 return tasks
 
@@ -292,7 +299,10 @@ class ExperimentController:
         await self._mirror_task(resource, task)
 
     async def _is_frozen(self, now: float) -> bool:
-        """Return whether a freeze forbids experiments now. A resource waits out a freeze until its start deadline."""
+        """Return whether a freeze, a period in which experiments are forbidden, is in effect.
+
+        During a freeze, the submission is retried until the resource's start deadline.
+        """
         return any(freeze.from_ms <= now * 1000 < freeze.to_ms for freeze in await self._client.freezes())
 
     async def _mirror_task(
@@ -301,8 +311,9 @@ class ExperimentController:
         """Copy the state of the resource's task into its status.
 
         Args:
-            task: The task, or None if it must be fetched.
-            past_deadline: The cluster may never have received the submission, and must no longer accept it.
+            task: The task, or None to fetch it.
+            past_deadline: Whether the start deadline has passed. If so, and the cluster does not know the task, the
+                cluster must be kept from accepting a delayed submission.
         """
         now = self._clock.wall()
         try:
@@ -334,7 +345,7 @@ class ExperimentController:
 
     async def _withdraw(self, resource: ExperimentResource, task: TaskRow | None) -> None:
         """Cancel the task of a deleted resource, and remove the finalizer once the task has ended."""
-        if task is None or task.final is None:
+        if task is None or task.final is None:  # `final` is set once the task has begun to end.
             try:
                 task = await self._client.cancel(resource.task_id, reason="its resource in Kubernetes was deleted")
             except NotFound:
@@ -372,7 +383,7 @@ class ExperimentController:
             )
         except Conflict:
             return False
-        except Refused:  # A halted cluster also refuses the real submission.
+        except Refused:  # The cluster is in an emergency stop, so it also refuses the real submission.
             return True
         return True
 
@@ -389,14 +400,14 @@ class ExperimentController:
 
     async def _write_status(self, resource: ExperimentResource, status: ResourceStatus) -> ExperimentResource:
         """Write the status, emit an event if the phase has changed, and return the updated resource."""
-        updated = await self._patch(resource, {"status": to_builtins(status)}, status=True)
+        updated_resource = await self._patch(resource, {"status": to_builtins(status)}, status=True)
         if status.phase is not None and status.phase is not resource.status.phase:
             verdict = f"verdict {status.verdict}" if status.verdict else ""
             message = ": ".join(part for part in (verdict, status.message) if part)
             await self._emit_event(
                 resource, status.phase, message or f"task {resource.task_id}", warning=status.phase in _WARNING_PHASES
             )
-        return updated
+        return updated_resource
 
     async def _emit_event(self, resource: ExperimentResource, reason: str, message: str, *, warning: bool) -> None:
         """Log a message and create a Kubernetes Event. Events are informational, so a failure is only logged."""
@@ -411,6 +422,8 @@ class ExperimentController:
         self, resource: ExperimentResource, patch: dict[str, Any], *, status: bool = False
     ) -> ExperimentResource:
         """Patch a resource, and put the updated version into the informer's cache."""
-        updated = ExperimentResource(await self._server.patch_experiment(resource.manifest, patch, status=status))
-        self._informer.update(updated)
-        return updated
+        updated_resource = ExperimentResource(
+            await self._server.patch_experiment(resource.manifest, patch, status=status)
+        )
+        self._informer.update(updated_resource)
+        return updated_resource

@@ -47,7 +47,10 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
     "StrengthSearch": {"different values for `from` and `to`": "self.from != self.to"},
     "Ramp": {"different values for `from` and `to`": "self.from != self.to"},
 }
-"""The CEL rules that relate several fields, by model class. Their messages match those of the models."""
+"""The CEL (Common Expression Language) rules that relate several fields, by model class.
+
+Each rule maps its error message to its condition. A message states what is expected, in the same words as the model.
+"""
 
 _VALID_NAME_RULE: Final = {
     NAME_RULE: f"size(self.metadata.name) <= 63 && self.metadata.name.matches('^{NAME_PATTERN}$')",

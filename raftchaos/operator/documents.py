@@ -1,4 +1,7 @@
-"""Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios."""
+"""Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios.
+
+A *scenario* is a reusable set of faults to which the steps of an experiment can refer by name.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,8 @@ async def fetch_scenarios(server: ApiServerClient, manifest: Mapping[str, Any]) 
         if names <= set(BUILT_IN_SCENARIOS):
             return []
         message = (
-            f"found no definition of ChaosScenario in Kubernetes, so {', '.join(sorted(names))} cannot be looked up"
+            "the ChaosScenario CustomResourceDefinition is not installed, "
+            f"so {', '.join(sorted(names))} cannot be looked up"
         )
         raise ApiServerFailed(message) from error
     return [to_document("ChaosScenario", item) for item in listing["items"] if item["metadata"]["name"] in names]

@@ -20,7 +20,7 @@ _RELIST_DELAY_SECONDS: Final = 1.0
 class ExperimentInformer:
     """Caches the resources of the given namespaces, or of all namespaces if none are given.
 
-    A resource can be missing from the cache after an outage, so its absence must never end a task.
+    A resource can be missing from the cache after an outage, so its absence must never cancel a running experiment.
     """
 
     def __init__(

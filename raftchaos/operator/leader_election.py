@@ -42,7 +42,10 @@ class LeaderElection:
         self._leads_until = 0.0
         self._observed_version = ""
         self._observed_at = 0.0
-        """The time at which `_observed_version` was first seen. The clocks of other operators are not trusted."""
+        """The local time at which `_observed_version` was first seen.
+
+        The Lease's expiry is measured from this time, because the clocks of other operators may be wrong.
+        """
 
     def is_leader(self) -> bool:
         """Return whether this operator is the active one."""

@@ -28,7 +28,7 @@ class DeduplicatingErrorLog:
         return True
 
     def retain_only(self, subjects: Container[str]) -> None:
-        """Forget the errors of all other subjects, without logging them as resolved."""
+        """Forget the errors of all subjects that are not in `subjects`, without logging them as resolved."""
         self._current_errors = {
             subject: message for subject, message in self._current_errors.items() if subject in subjects
         }

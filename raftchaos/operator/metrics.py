@@ -24,7 +24,7 @@ class OperatorMetrics:
     """The counters of this operator since it started, and the gauges of its current experiments."""
 
     def __init__(self) -> None:
-        # The metrics of peers have no `_created` series either.
+        # Omit the `_created` series, for consistency with the metrics of raftchaos peers.
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self._registry = CollectorRegistry(auto_describe=False)
         self._reconciliations = self._create_metric(Counter, "reconciliations_total")
@@ -73,24 +73,27 @@ class _GaugeCollector(Collector):
         self._is_leader = is_leader
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        active = [
+        active_resources = [
             resource
             for resource in self._experiments()
             if resource.status.phase is None or not resource.status.phase.is_final
         ]
-        newest = sorted(active, key=lambda resource: resource.created_at, reverse=True)[: limits.MAX_TASK_SERIES]
+        newest_resources = sorted(active_resources, key=lambda resource: resource.created_at, reverse=True)[
+            : limits.MAX_TASK_SERIES
+        ]
         yield _gauge("leader", [((), self._is_leader())])
-        yield _gauge("active_orchestrations", [((), len(active))])
+        yield _gauge("active_orchestrations", [((), len(active_resources))])
         yield _gauge(
             "orchestration_progress",
-            [(resource.namespaced_name, (resource.status.progress or 0) / 100) for resource in newest],
+            [(resource.namespaced_name, (resource.status.progress or 0) / 100) for resource in newest_resources],
         )
         yield _gauge(
-            "orchestration_step", [(resource.namespaced_name, resource.status.current_step or 0) for resource in newest]
+            "orchestration_step",
+            [(resource.namespaced_name, resource.status.current_step or 0) for resource in newest_resources],
         )
         yield _gauge(
             "orchestration_failed_steps",
-            [(resource.namespaced_name, len(resource.status.failed_steps or ())) for resource in newest],
+            [(resource.namespaced_name, len(resource.status.failed_steps or ())) for resource in newest_resources],
         )
 
 

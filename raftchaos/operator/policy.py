@@ -28,7 +28,7 @@ class OperatorPolicy:
     protected_namespaces: frozenset[str] = frozenset(SYSTEM_NAMESPACES)
     """The namespaces in which no experiment may be created, and whose pods must not be targeted."""
     max_blast_radius: Mapping[str, int] | None = None
-    """The maximum blast radius: the highest allowed value for each field of `spec.safety`, such as maxNodes."""
+    """The highest allowed value for each field of `spec.safety`, such as maxNodes."""
 
     def apply_limits(self, spec: Spec) -> dict[str, Any]:
         """Return a copy of the spec in which the missing limits of `safety` are set to the policy's maximums.
@@ -48,18 +48,19 @@ class OperatorPolicy:
 
         The spec does not have to be valid. Its expressions are evaluated before it is checked.
         """
-        spec = render_document({"spec": spec}, origin, Problems(), ())[0]["spec"]
+        rendered_document, *_ = render_document({"spec": spec}, origin, Problems(), ())
+        spec = rendered_document["spec"]
         for path, name in ((("metadata", "namespace"), namespace), *_target_namespaces(spec, ("spec",))):
             if name in self.protected_namespaces:
                 problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
         safety = spec.get("safety")
         for name, maximum in (self.max_blast_radius or {}).items():
-            requested = safety.get(name) if isinstance(safety, Mapping) else None
-            if isinstance(requested, int) and requested > maximum:
+            requested_limit = safety.get(name) if isinstance(safety, Mapping) else None
+            if isinstance(requested_limit, int) and requested_limit > maximum:
                 problems.add(
                     origin,
                     ("spec", "safety", name),
-                    str(requested),
+                    str(requested_limit),
                     ForbiddenByPolicy(f"at most {maximum}, the operator's limit"),
                 )
 
@@ -82,7 +83,11 @@ def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
 
 
 def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
-    """Yield a warning of at most 120 characters for each risk that the author may have overlooked."""
+    """Yield a warning of at most 120 characters for each risk that the author may have overlooked.
+
+    `spec.explore` describes an automatic search for faults that break a service. Its *entry proxy* is the proxy in
+    front of the service. Faults that cannot be limited to single requests affect all customers.
+    """
     if not experiment.steady_state and experiment.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
     targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
@@ -98,16 +103,16 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
             f"all customers get up to {len(experiment.steps)} successive fault sets, "
             "because spec.explore.identity is none"
         )
-    elif experiment.explore is not None and not experiment.explore.look_only:
+    elif experiment.explore is not None and not experiment.explore.look_only:  # A look-only search injects nothing.
         if experiment.explore.customers_share == 1:
             yield "all requests at the entry proxy may get faults; set spec.safety.customersPercent to limit this"
         if any(candidate.everybody for candidate in experiment.explore.candidates):
             yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
     if SELF_HARM in experiment.disarmed_safety_nets:
-        yield "spec.safety.disarm lets faults cut peers off and fill their disks"
+        yield "spec.safety.disarm allows faults to disconnect raftchaos peers and to fill their disks"
     for step in experiment.steps:
         if any(fault.one_shot for fault in step.faults):
-            yield f"what the step {step.name[:40]!r} does cannot be reverted"
+            yield f"the effects of the step {step.name[:40]!r} cannot be reverted"
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
     headers_by_sender: list[tuple[str, Any]] = [(load.name, load.parameters.headers) for load in experiment.load]
     headers_by_sender += [(probe.name, probe.parameters.get("headers")) for probe in probes]

@@ -1,7 +1,8 @@
 """Chooses the operator's next action for a ChaosOrchestration resource.
 
 The choice is level-triggered: it depends only on the resource's current state and the time, never on the event that led
-there. "The cluster" means the raftchaos peers, which run the resource as a task or a schedule.
+there. "The cluster" means the raftchaos peers, which run the resource as a *task* (one execution) or a *schedule*
+(recurring executions).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ FINALIZER: Final = "raftchaos.io/revert"
 TASK_ANNOTATION: Final = "raftchaos.io/task"
 """The annotation that holds the task ID. Unlike the status, it survives in copies and backups."""
 PAUSED_ANNOTATION: Final = "raftchaos.io/paused"
-"""The annotation with which users pause (`true`) and resume (`false`) an experiment, whose spec is immutable."""
+"""The annotation with which users pause (`true`) and resume (`false`) an experiment. The spec cannot be edited."""
 START_DEADLINE_SECONDS: Final = 600.0
 """An experiment must start within this time of its creation, so that a forgotten one injects no faults."""
 
@@ -96,7 +97,10 @@ class ExperimentResource:
 
     @property
     def task_id(self) -> str:
-        """The ID of the resource's task. It never changes, so the resource runs once however often it is submitted."""
+        """The ID of the resource's task.
+
+        The ID never changes, so the experiment runs only once even if it is submitted repeatedly.
+        """
         return f"{self.metadata['name'][:_TASK_PREFIX_LENGTH].rstrip('.-')}-{self.uid}"
 
     @property
@@ -132,10 +136,9 @@ class ExperimentResource:
         different name counts as a new experiment.
         """
         has_foreign_status = self.status.task_id not in (None, self.task_id)
-        return has_foreign_status or (
-            self.annotated_task_id != self.task_id
-            and self.annotated_task_id[:-_UID_LENGTH] == self.task_id[:-_UID_LENGTH]
-        )
+        # A task ID is the resource's name followed by its UID.
+        has_same_name = self.annotated_task_id[:-_UID_LENGTH] == self.task_id[:-_UID_LENGTH]
+        return has_foreign_status or (has_same_name and self.annotated_task_id != self.task_id)
 
     @property
     def created_at(self) -> float:

@@ -1,4 +1,7 @@
-"""Reconciles the resources that have a schedule. The raftchaos cluster stores the schedule and starts its tasks."""
+"""Reconciles the resources that have a schedule. The raftchaos cluster stores the schedule and starts its tasks.
+
+A *task* is one execution of an experiment. A *firing* is one time at which a schedule was due to start a task.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +113,7 @@ class ScheduleReconciler:
             return False  # It may have started a task since `unfinished_tasks` was read.
         active_tasks = [unfinished_tasks[firing.task] for firing in schedule.firings if firing.task in unfinished_tasks]
         for task in active_tasks:
-            if task.final is None:
+            if task.final is None:  # Otherwise the task is already ending.
                 await self._client.cancel(task.id, reason="its resource in Kubernetes was deleted")
         if not active_tasks:
             await self._client.delete_schedule(schedule.name)

@@ -8,7 +8,10 @@ from typing import Any, Final
 from raftchaos.model.schema.json_schema import Json
 
 CelRules = Mapping[str, Mapping[str, str]]
-"""CEL validation rules by the name of their model class. Each rule maps an error message to its condition."""
+"""Validation rules in CEL (Common Expression Language), by the name of their model class.
+
+The rules of a class map each error message to its condition.
+"""
 
 _COPIED_KEYWORDS: Final = (
     *("description", "type", "format", "enum", "default", "pattern", "minimum", "maximum"),

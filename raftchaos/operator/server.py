@@ -36,6 +36,8 @@ async def serve_https(
 ) -> AsyncGenerator[str, None]:
     """Serve at `listen` (HOST:PORT) for the duration of the context, and yield the actual address.
 
+    `ready` returns whether the operator has loaded the resources from the API server.
+
     Raises:
         HostEnvironmentError: The port cannot be opened.
     """

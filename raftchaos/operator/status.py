@@ -1,5 +1,7 @@
 """The `status` of a ChaosOrchestration resource, which mirrors the state of its task in the raftchaos cluster.
 
+A *task* is an experiment that the cluster has accepted.
+
 The docstrings of the two models and the descriptions of their fields appear in the CustomResourceDefinition.
 """
 
@@ -62,15 +64,15 @@ class ResourcePhase(StrEnum):
 
 _FINAL_PHASES = frozenset(
     {
-        *(ResourcePhase.NOT_STARTED, ResourcePhase.REFUSED, ResourcePhase.LOST),
-        *(
-            ResourcePhase.COMPLETED,
-            ResourcePhase.FAILED,
-            ResourcePhase.ABORTED,
-            ResourcePhase.CANCELLED,
-            ResourcePhase.HALTED,
-            ResourcePhase.REVERT_FAILED,
-        ),
+        ResourcePhase.NOT_STARTED,
+        ResourcePhase.REFUSED,
+        ResourcePhase.LOST,
+        ResourcePhase.COMPLETED,
+        ResourcePhase.FAILED,
+        ResourcePhase.ABORTED,
+        ResourcePhase.CANCELLED,
+        ResourcePhase.HALTED,
+        ResourcePhase.REVERT_FAILED,
     }
 )
 
@@ -131,6 +133,7 @@ class ResourceStatus(SpecModel):
         message = explain_verdict(task) if task.verdict else explain_task(task)
         steps = task.steps if isinstance(task, TaskView) else ()
         pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # Only a `TaskView` names the pods.
+        percent = 100 if phase.is_final else int(task.progress * 100)
         return self.updated(
             now,
             phase=phase,
@@ -138,9 +141,7 @@ class ResourceStatus(SpecModel):
             verdict=task.verdict,
             current_step=task.current_step,
             total_steps=task.step_count,
-            progress=100
-            if phase.is_final
-            else int(task.progress * 100) // _PROGRESS_STEP_PERCENT * _PROGRESS_STEP_PERCENT,
+            progress=percent // _PROGRESS_STEP_PERCENT * _PROGRESS_STEP_PERCENT,
             start_time=format_timestamp(task.started_ms / 1000) if task.started_ms else None,
             end_time=format_timestamp(task.ended_ms / 1000) if phase.is_final else None,
             failed_steps=list(task.failed_steps) or None,
@@ -158,11 +159,12 @@ def _derive_conditions(status: ResourceStatus, now: float) -> list[Condition]:
     phase = status.phase
     if phase in (None, ResourcePhase.WAITING, ResourcePhase.SUBMITTING, ResourcePhase.SCHEDULED):
         return status.conditions
+    has_ended_cleanly = phase.is_final and phase not in (ResourcePhase.REVERT_FAILED, ResourcePhase.LOST)
+    # None omits the condition.
     truth_values: dict[_ConditionType, bool | None] = {
         "Valid": None if phase is ResourcePhase.NOT_STARTED else phase is not ResourcePhase.REFUSED,
         "Progressing": not phase.is_final,
-        "Reverted": phase is ResourcePhase.RECOVERING
-        or (phase.is_final and phase not in (ResourcePhase.REVERT_FAILED, ResourcePhase.LOST)),
+        "Reverted": phase is ResourcePhase.RECOVERING or has_ended_cleanly,
         "Complete": phase.is_final,
     }
     old_conditions: dict[str, Condition] = {condition.type: condition for condition in status.conditions}

@@ -1,5 +1,7 @@
 """Validates and analyzes the experiments and scenarios in Kubernetes resources.
 
+A *scenario* is a reusable set of faults to which an experiment can refer.
+
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in separate
 processes that are killed at a time limit (`raftchaos.http_server.validator_pool`), one at a time for each user or
 namespace.
@@ -40,7 +42,7 @@ async def check_policy(caller: str, policy: OperatorPolicy, spec: Spec, namespac
         caller: The user or namespace in whose queue the work waits.
 
     Raises:
-        InvalidDocument: The spec violates the policy. The errors of the validator pool are passed on too.
+        InvalidDocument: The spec violates the policy. Any error of the validator pool also propagates.
     """
     await _VALIDATOR_POOL.run_in_worker(caller, type(None), check_policy_in_worker, policy, spec, namespace, name)
 
@@ -48,12 +50,12 @@ async def check_policy(caller: str, policy: OperatorPolicy, spec: Spec, namespac
 async def analyze_experiment(
     caller: str, document: object, name: str, scenarios: Sequence[object]
 ) -> ExperimentAnalysis:
-    """Validate an experiment with its scenarios, and return its analysis. Raises as `check_policy` does."""
+    """Validate an experiment with its scenarios, and return its analysis. Raises `InvalidDocument` if invalid."""
     return await _VALIDATOR_POOL.run_in_worker(caller, ExperimentAnalysis, analyze_in_worker, document, name, scenarios)
 
 
 async def check_scenario(caller: str, document: object, name: str) -> None:
-    """Validate a scenario. Raises as `check_policy` does."""
+    """Validate a scenario. Raises `InvalidDocument` if it is invalid."""
     await _VALIDATOR_POOL.validate_scenario(caller, name, document)
 
 

@@ -64,7 +64,10 @@ class WebhookRegistrar:
         self._certificate = b""
         self._renew_at = 0.0
         self.key = ""
-        """The secret in the webhook's path, which also signs applied-by annotations. It is empty until it is known."""
+        """The secret in the webhook's path, or empty until the webhook has been registered.
+
+        The key also signs the annotation that records who applied a resource.
+        """
 
     async def run(self) -> None:
         """Refresh periodically until this task is canceled."""
@@ -108,7 +111,7 @@ class WebhookRegistrar:
                 f"{directory} has no usable tls.crt and tls.key, so the previous certificate stays in use: {error}",
             )
         else:
-            self._certificate = b"loaded"
+            self._certificate = b"loaded"  # A placeholder that only records that a certificate is in use.
             self._error_log.report(str(directory), "")
 
     def _ensure_certificate(self, hosts: Sequence[str]) -> None:
@@ -168,8 +171,10 @@ class WebhookRegistrar:
         except DataCorrupt:
             return b""
         now = self._clock.wall()
-        unexpired = [certificate for certificate in certificates if validity_of(certificate).not_after > now]
-        return b"".join(map(certificate_to_pem, unexpired[: _MAX_BUNDLE_CERTIFICATES - 1]))
+        unexpired_certificates = [
+            certificate for certificate in certificates if validity_of(certificate).not_after > now
+        ]
+        return b"".join(map(certificate_to_pem, unexpired_certificates[: _MAX_BUNDLE_CERTIFICATES - 1]))
 
 
 def _extract_key(config: Json) -> str | None:

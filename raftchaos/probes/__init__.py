@@ -5,8 +5,8 @@ is a prober class for each probe type. Each check passes, fails, or is *unknown*
 the service. A *load* sends requests at a constant rate. A *write audit* is a load that writes numbered records and
 reads them back after the faults. This package only measures; the leader evaluates the results.
 
-The child processes parse untrusted responses, so they cannot open files or sockets. They request these from *helper*
-processes through a *broker*.
+The child processes parse untrusted responses, so they cannot open files or sockets. They request files and sockets from
+*helper* processes, through a remote procedure call client named the *broker*.
 
 - `supervisor` is the main process's side, `__main__` starts a child process, and `ipc` connects the two.
 - `base` defines `Prober` and `ProbeAccess`, and `runner` runs each prober at its interval.

@@ -1,9 +1,10 @@
 """The entry point of the child process that runs probes or sends loads. Only a peer starts it.
 
-The process handles untrusted input, so it first enters a sandbox (`raftchaos.subprocesses.sandbox`). Before that, it
-forks helpers for the operations that the sandbox forbids. The privileged helper has the rights of the peer's user, and
-the unprivileged helper has the rights that every user has. All of these processes exit when the main process closes its
-end of the socket or dies.
+A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate. The process handles
+untrusted input, so it first enters a sandbox (`raftchaos.subprocesses.sandbox`). Before that, it forks helpers for the
+operations that the sandbox forbids. The privileged helper has the rights of the peer's user, and the unprivileged
+helper has the rights that every user has. All of these processes exit when the main process closes its end of the
+socket or dies.
 """
 
 from __future__ import annotations
@@ -85,7 +86,8 @@ def _enter_sandbox(
     unprivileged_channel = sandbox.fork_helper(
         partial(run_unprivileged_helper, log_read_fd, policy=policy), [log_read_fd]
     )
-    os.dup2(log_write_fd, _STDERR_FD)  # The inherited stderr may be a terminal, which could also be read.
+    # The inherited stderr may be a terminal, from which the sandbox could read.
+    os.dup2(log_write_fd, _STDERR_FD)
     channels = (main_socket, unprivileged_channel, privileged_channel)
     sandbox.close_fds_except([channel.fileno() for channel in channels if channel is not None])
     logs.set_up_child(process_name)

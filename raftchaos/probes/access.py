@@ -1,5 +1,8 @@
 """The two implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
 
+A *prober* runs one *probe*, a repeated check of a service. A *load* is a stream of requests at a constant rate. A
+*privileged operation*, such as reading a secret, needs the rights of the peer's user.
+
 `DirectAccess` uses the rights of the current process, as a command-line tool does. `SandboxedAccess` delegates to the
 helper processes of the sandbox.
 """

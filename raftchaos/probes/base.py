@@ -80,7 +80,7 @@ class Prober(ABC):
     """Runs one probe repeatedly, one check at a time. Each probe type has a subclass."""
 
     key = ""
-    """Identifies the probe in the whole cluster, so that a command can detect a repeated call for the same hook."""
+    """The probe's cluster-wide ID. A command that runs as an experiment's hook can use it to detect a repeated call."""
     timeout: asyncio.Timeout | None = None
     """The timeout of the current check."""
     measured_value: float | None = None
@@ -91,7 +91,10 @@ class Prober(ABC):
         """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
 
     def pending_operation(self) -> PendingOperation | None:
-        """Return what the probe is waiting for, or None if a timeout should be blamed on the service."""
+        """Return the preparatory operation that the probe is waiting for, such as a DNS lookup.
+
+        None means that the probe is waiting for the service, so that a timeout is the service's fault.
+        """
         return None
 
     async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.

@@ -1,10 +1,12 @@
 """The remote procedure calls by which the sandboxed probe process uses its helper processes.
 
-The helpers perform the operations that the sandbox forbids (`raftchaos.probes.unprivileged_ops` and
-`raftchaos.probes.privileged_ops`). A request is one message with a function's name and arguments. It carries its own
-reply socket, so that no request waits for another. Closing the reply socket cancels the request.
+The probe process checks the health of services. The helpers perform the operations that its sandbox forbids
+(`raftchaos.probes.unprivileged_ops` and `raftchaos.probes.privileged_ops`). A request is one message with a function's
+name and arguments. Each request carries its own reply socket, so that no request waits for another. Closing the reply
+socket cancels the request.
 
-A reply is a pair: the class name of an error and its details, or an empty name and the return value.
+A reply is a pair. For an error, the pair holds the error's class name and details. Otherwise it holds an empty string
+and the return value.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ class Broker:
         future = loop.create_future()
         reply_socket.setblocking(False)
 
-        # This is a callback because creating a task would take as long as the rest of the call.
+        # A callback is used instead of a task, because creating a task would double the cost of a call.
         def on_readable() -> None:
             try:
                 while data := reply_socket.recv(_RECV_BYTES):
@@ -92,7 +94,7 @@ class Broker:
 
 
 class PendingSocket(ConnectingSocket):
-    """A placeholder for a socket that the helper connects. Until then, it wraps the reply socket."""
+    """A placeholder for a socket that the helper connects. It wraps the reply socket until the real one arrives."""
 
     async def receive_socket(self) -> None:
         """Wait for the helper's socket and take over its descriptor. Raises OSError if the helper sent none."""

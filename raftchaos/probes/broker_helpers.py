@@ -1,7 +1,8 @@
 """The main functions of the two helper processes that serve the sandboxed probe process.
 
-The unprivileged helper opens only what every user of the machine may open. The privileged helper has the rights of the
-peer's user. Both exit when the sandboxed process does.
+The probe process runs *probes*, which are repeated checks of a service. The unprivileged helper opens only what every
+user of the machine may open. The privileged helper has the rights of the peer's user. Both exit when the sandboxed
+process does.
 """
 
 from __future__ import annotations
@@ -103,7 +104,7 @@ async def _relay(source: socket.socket, target: socket.socket, on_data: Callable
 async def _call_in_thread(function: Callable[..., Any], *arguments: Any) -> Any:
     """Call a blocking function in a new thread.
 
-    The sandboxed process limits the number of threads: a probe makes no new call until its previous one has returned.
+    The number of threads stays bounded, because a probe makes no new call until its previous one has returned.
     """
     return await DedicatedThread("the helper's call").run(function, *arguments)
 

@@ -40,21 +40,21 @@ class HttpProber(Prober):
     async def check(self) -> ProbeFailure | None:
         """Send one request and check its response."""
         request = self._parameters
-        started = time.monotonic()
+        started_at = time.monotonic()
         try:
             response = await self._client.fetch(
                 request, request.url, request.method, request.body, key=self.key, keep_alive=request.keep_alive
             )
         except ServiceUnreachableError as error:
             return error.failure
-        elapsed_ms = 1000 * (time.monotonic() - started)
+        elapsed_ms = 1000 * (time.monotonic() - started_at)
         failure = call_with_cpu_limit(check_response, self._expect, response)
         if self._expect.body is not None and self._expect.body.json_path is not None:
             self.measured_value = call_with_cpu_limit(number_at, self._expect.body.json_path, response)
         return failure or check_latency(self._expect.below_ms, elapsed_ms)
 
     def pending_operation(self) -> PendingOperation | None:
-        """Return the local preparation that is still under way, such as a DNS lookup."""
+        """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""
         return self._client.pending_operation
 
     async def close(self) -> None:

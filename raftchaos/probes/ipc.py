@@ -1,5 +1,8 @@
 """The messages and the channel between the main process and its child processes for probes and loads.
 
+A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate, and its *write audit*
+checks that confirmed writes can be read back.
+
 The two sides exchange framed records over a socket. The main process sends assignments, each of which replaces the
 previous one. A child process sends results, and at least one message per second as a heartbeat.
 """
@@ -29,7 +32,7 @@ CheckOutcome = Literal["ok", "bad", "unknown"]
 
 _READ_BYTES: Final = 65_536
 _TICK_MARGIN_SECONDS: Final = 0.001
-"""Makes a tick fall just after the end of a second, not just before it."""
+"""A short extra delay, so that each report is made just after the end of a second rather than just before it."""
 
 
 class MainProcessChannel:
@@ -110,7 +113,7 @@ class LoadAssignment(Record, frozen=True):
 
     loads: Mapping[str, ResolvedLoad]
     lease_end: Finite
-    """The end of this node's lease, in seconds since boot. No request is sent after that time."""
+    """The time, in seconds since boot, at which the leader's permission to send (the lease) ends."""
     audits: Mapping[str, WriteAuditRequest] = {}
     """The write audits, by load key. These include the audits of paused loads."""
 
@@ -119,6 +122,6 @@ class LoadReport(Record, frozen=True):
     """A message to the main process, sent every second, with the results of the loads."""
 
     buckets: tuple[tuple[str, bytes], ...] = ()
-    """The key and the encoded traffic bucket of each load."""
+    """The key of each load, and the encoded statistics of its requests in the last second."""
     audit_reports: tuple[tuple[str, WriteAuditStatus], ...] = ()
     """The key and the new report of each write audit whose state has changed."""

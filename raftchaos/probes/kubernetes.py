@@ -9,7 +9,7 @@ from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
 
 
 class KubernetesProber(Prober):
-    """The prober for `kubernetes` probes. It obtains the pods through a privileged operation."""
+    """The prober for `kubernetes` probes. A privileged helper lists the pods for it."""
 
     def __init__(self, _: KubernetesParameters, expect: KubernetesExpected, access: ProbeAccess) -> None:
         self._expect = expect
@@ -25,7 +25,7 @@ class KubernetesProber(Prober):
             raise ProbeUnavailableError(HelperFailed(str(error))) from None
 
     def pending_operation(self) -> PendingOperation:
-        """Blame a timeout on the API server, not on the pods."""
+        """Return "kubernetes", so that a timeout is attributed to the API server and not to the pods."""
         return "kubernetes"
 
     def check_pods(self, pods: list[Json]) -> CountOutOfRange | None:
@@ -34,16 +34,16 @@ class KubernetesProber(Prober):
         restarts_by_pod = {pod["metadata"]["uid"]: _restart_count(pod) for pod in pods}
         if self._initial_restarts is None:
             self._initial_restarts = restarts_by_pod
-        ready = sum(_is_ready(pod) for pod in pods)
-        self.measured_value = ready
-        if ready < expect.ready_at_least:
-            return CountOutOfRange("readyPods", ready, minimum=expect.ready_at_least)
-        unready = sum(not (_is_ready(pod) or _is_finished(pod)) for pod in pods)
-        if expect.not_ready_at_most is not None and unready > expect.not_ready_at_most:
-            return CountOutOfRange("unreadyPods", unready, maximum=expect.not_ready_at_most)
-        restarts = sum(count - self._initial_restarts.get(uid, 0) for uid, count in restarts_by_pod.items())
-        if expect.restarts_at_most is not None and restarts > expect.restarts_at_most:
-            return CountOutOfRange("restarts", restarts, maximum=expect.restarts_at_most)
+        ready_count = sum(_is_ready(pod) for pod in pods)
+        self.measured_value = ready_count
+        if ready_count < expect.ready_at_least:
+            return CountOutOfRange("readyPods", ready_count, minimum=expect.ready_at_least)
+        unready_count = sum(not (_is_ready(pod) or _is_finished(pod)) for pod in pods)
+        if expect.not_ready_at_most is not None and unready_count > expect.not_ready_at_most:
+            return CountOutOfRange("unreadyPods", unready_count, maximum=expect.not_ready_at_most)
+        restart_count = sum(count - self._initial_restarts.get(uid, 0) for uid, count in restarts_by_pod.items())
+        if expect.restarts_at_most is not None and restart_count > expect.restarts_at_most:
+            return CountOutOfRange("restarts", restart_count, maximum=expect.restarts_at_most)
         return None
 
 

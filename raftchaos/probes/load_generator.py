@@ -1,7 +1,8 @@
 """An open-loop load generator: sends requests at a constant rate, whether or not the service responds.
 
-Each request is sent at its scheduled time, and its latency is measured from that time. A service that stalls therefore
-appears slow for every request that was due during the stall, not just for one. This avoids coordinated omission.
+A *load* is such a stream of requests. Each request is sent at its scheduled time, and its latency is measured from that
+time. A service that stalls therefore appears slow for every request that was due during the stall, not just for one.
+This avoids coordinated omission.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from raftchaos.probes.service_client import ServiceClient, connect_failure, requ
 from raftchaos.threads import shielded
 
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
-"""A request that is later than this is skipped, because its latency would mostly measure this machine."""
+"""A request that is delayed by more than this is skipped, because its latency would mostly measure this machine."""
 _DNS_CACHE_SECONDS: Final = 1
 _MIN_ERROR_STATUS: Final = 400
 
@@ -56,6 +57,13 @@ class RequestResult(NamedTuple):
         return bool(self.status) or self.failure is None
 
 
+class _DnsLookup(NamedTuple):
+    """A cached DNS lookup, which may still be in progress."""
+
+    started_at: float
+    addresses: asyncio.Future[list[AddrInfoType]]
+
+
 class LoadGenerator:
     """Sends the requests of one load."""
 
@@ -72,9 +80,9 @@ class LoadGenerator:
 
         Args:
             on_result: Is called once for each request, when it has ended.
-            has_lease: No request is sent while this returns false.
-            write: For a write audit, the function that replaces the request. It applies the timeout itself, and returns
-                the HTTP status and the failure.
+            has_lease: Returns whether this node has the leader's permission to send. No request is sent without it.
+            write: A function to call instead of sending each request, for a load whose writes are verified later. The
+                function applies the timeout itself, and returns the HTTP status and the failure.
         """
         self._load = load
         self._on_result = on_result
@@ -82,7 +90,7 @@ class LoadGenerator:
         self._write = write
         self._client = ServiceClient(access)
         self._request_id_prefix = f"raftchaos-{secrets.token_hex(4)}"
-        self._cached_lookup: tuple[float, asyncio.Future[list[AddrInfoType]]] | None = None
+        self._cached_lookup: _DnsLookup | None = None
         self._open_requests: dict[int, float] = {}  # The scheduled times, by request number.
         self._setup_failure: ProbeFailure | None = None  # If this is set, no request can be sent.
         self.unsent_counts: Counter[ProbeFailure] = Counter()
@@ -172,9 +180,10 @@ class LoadGenerator:
             return response.status
 
     async def _check_tcp(self, deadline: asyncio.Timeout) -> float:
+        """Connect to the service, and return the seconds for which the connection was then held open."""
         now = asyncio.get_running_loop().time()
-        if self._cached_lookup is None or now - self._cached_lookup[0] > _DNS_CACHE_SECONDS:
+        if self._cached_lookup is None or now - self._cached_lookup.started_at > _DNS_CACHE_SECONDS:
             host, port = parse_address(self._load.address or "")
-            self._cached_lookup = now, asyncio.ensure_future(self._client.resolve(host, port))
-        addresses = await shielded(self._cached_lookup[1])
+            self._cached_lookup = _DnsLookup(now, asyncio.ensure_future(self._client.resolve(host, port)))
+        addresses = await shielded(self._cached_lookup.addresses)
         return await self._client.check_addresses(addresses, deadline)

@@ -1,7 +1,9 @@
 """The main loop of the load process: runs the assigned loads and reports their statistics every second.
 
 A load sends requests to a service at a constant rate. It may have a write audit, which verifies after the faults that
-the confirmed writes can be read back.
+the confirmed writes can be read back. Loads are sent only while the node holds a *lease*, a time-limited permission
+from the leader. An *assignment* from the main process lists all loads to send; a load that is no longer listed is
+*withdrawn*.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ class _RunningLoad:
             self._latencies.add(1000 * result.latency_seconds)
 
     def flush_bucket(self, start_time: int) -> bytes:
-        """Return the encoded traffic bucket of the second that began at `start_time`, and reset the counters."""
+        """Return the encoded statistics of the second that began at `start_time`, and reset the counters."""
         endpoint = endpoint_of_load(self.load.name)
         counts = (self._request_count, self._failure_count)
         bucket = TrafficBucket(
@@ -95,7 +97,7 @@ class LoadRunner:
     def assign(self, message: LoadAssignment) -> None:
         """Start and stop loads and write audits to match an assignment from the main process."""
         self._lease_end = message.lease_end
-        # A load that needs a write audit does not start before that audit has been assigned.
+        # A load that needs a write audit (its `ledger` parameter) does not start before that audit has been assigned.
         loads = {
             key: load for key, load in message.loads.items() if load.parameters.ledger is None or key in message.audits
         }
@@ -105,7 +107,9 @@ class LoadRunner:
                 running_load.stop.set()
                 del self._assigned_loads[key]
         for key in loads.keys() - self._assigned_loads.keys():
-            audit = self._audits[key][0] if key in self._audits else None
+            audit = None
+            if key in self._audits:
+                audit, _ = self._audits[key]
             self._assigned_loads[key] = _RunningLoad(key, loads[key], self._access, self._has_lease, audit)
             self._running_loads.append(self._assigned_loads[key])
 
@@ -126,13 +130,15 @@ class LoadRunner:
         finished_loads = [load for load in self._running_loads if load.task.done()]
         buckets = tuple((load.key, load.flush_bucket(start_time)) for load in self._running_loads)
         self._running_loads = [load for load in self._running_loads if load not in finished_loads]
-        for finished in finished_loads:
+        for finished_load in finished_loads:
             # A load that finished while it was still assigned has crashed. The next assignment restarts it.
-            if self._assigned_loads.get(finished.key) is finished:
+            if self._assigned_loads.get(finished_load.key) is finished_load:
                 log.error(
-                    "the load %s failed and is being restarted", finished.load.name, exc_info=finished.task.exception()
+                    "the load %s failed and is being restarted",
+                    finished_load.load.name,
+                    exc_info=finished_load.task.exception(),
                 )
-                del self._assigned_loads[finished.key]
+                del self._assigned_loads[finished_load.key]
         draining_keys = {load.key for load in self._running_loads if load.stop.is_set()}
         for key, task in self._withdrawn_audits:
             if key not in draining_keys:

@@ -69,7 +69,7 @@ class ProcessProber(Prober):
         return CountOutOfRange("processes", count, minimum, maximum)
 
     def pending_operation(self) -> PendingOperation:
-        """Blame a timeout on the listing of the processes, not on the service."""
+        """Return "processes", so that a timeout is attributed to listing the processes and not to the service."""
         return "processes"
 
 
@@ -92,14 +92,14 @@ class FileProber(Prober):
             raise ProbeUnavailableError(FileUnreadable(self._path, error.strerror or str(error))) from None
         if not self._expect.exists:
             return UnexpectedFile(self._path)
-        age = time.time() - modified_at
-        max_age = self._expect.changed_within_seconds
-        if max_age is not None and age > max_age:
-            return StaleFile(age, max_age)
-        if max_age is not None and -age > max_age:
-            raise ProbeUnavailableError(FileModifiedInFuture(-age))
+        age_seconds = time.time() - modified_at
+        max_age_seconds = self._expect.changed_within_seconds
+        if max_age_seconds is not None and age_seconds > max_age_seconds:
+            return StaleFile(age_seconds, max_age_seconds)
+        if max_age_seconds is not None and -age_seconds > max_age_seconds:
+            raise ProbeUnavailableError(FileModifiedInFuture(-age_seconds))
         return call_with_cpu_limit(check_text, self._expect, content.decode(errors="replace"))
 
     def pending_operation(self) -> PendingOperation:
-        """Blame a timeout on the file system, not on the service."""
+        """Return "file", so that a timeout is attributed to the file system and not to the service."""
         return "file"

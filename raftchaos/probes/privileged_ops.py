@@ -1,8 +1,9 @@
 """The operations of probes that need the rights of the peer's user.
 
-These operations read secrets, run commands, count processes, and list pods with the peer's service account. The
-sandboxed process cannot choose their arguments. It only names a probe. The experiment's definition of that probe
-determines the operation, and only the data that the probe needs is returned.
+A *probe* is a repeated check of a service, and normally runs in a sandboxed process. The operations in this module read
+secrets, run commands, count processes, and list pods with the peer's service account. The sandboxed process only names
+a probe, and cannot choose the arguments. The experiment's definition of that probe determines the operation, and only
+the data that the probe needs is returned.
 """
 
 from __future__ import annotations
@@ -92,7 +93,8 @@ async def _run_command(argv: list[str], key: str, policy: ProbePolicy) -> tuple[
 def count_processes(name: str | None, command_line: str | None) -> int:
     """Return the number of running processes that match both patterns. A pattern of None matches every process.
 
-    The patterns work as in process faults. A stopped process, such as one under `process_pause`, is not running.
+    The patterns are shell-style globs. A stopped process, such as one that the fault `process_pause` has paused, does
+    not count as running.
     """
     match_count = 0
     for pid in psutil.pids():

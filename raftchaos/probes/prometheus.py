@@ -53,7 +53,7 @@ class _MonitoringProber(Prober):
         self._client = ServiceClient(access)
 
     def pending_operation(self) -> PendingOperation:
-        """Blame a timeout on the monitoring server or on this machine, never on the service."""
+        """Return the operation to which a timeout is attributed. A timeout is never the service's fault here."""
         return self._client.pending_operation or "monitoring"
 
     async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> HttpResponse:
@@ -78,7 +78,7 @@ class PrometheusProber(_MonitoringProber):
     async def check(self) -> ProbeFailure | None:
         """Run the query and check its values."""
         values = call_with_cpu_limit(parse_query_values, await self._fetch("api/v1/query", [("query", self._query)]))
-        self.measured_value = values[0][1]
+        _labels, self.measured_value = values[0]
         return check_values(self._expect, values)
 
 
@@ -110,6 +110,7 @@ class AlertProber(_MonitoringProber):
         failure, expires_at, updated_at = call_with_cpu_limit(
             evaluate_alertmanager_alerts, alerts, self._names, self._labels
         )
+        # If the alert expired while Prometheus sent no updates at all, its absence does not mean that it was resolved.
         if failure is None and updated_at < self._alert_expires_at <= time.time():
             raise ProbeUnavailableError(AlertExpired())
         self._alert_expires_at = expires_at
@@ -118,8 +119,9 @@ class AlertProber(_MonitoringProber):
     def _detect_flapping(self, rules: HttpResponse) -> None:
         """Raise ProbeUnavailableError if an alert keeps becoming pending.
 
-        An alert whose condition comes and goes never fires, however unhealthy the service is, so the probe must not
-        pass. The probe must not fail either, because a failure would mean that the monitoring has noticed the problem.
+        An alert whose condition comes and goes never fires, however unhealthy the service is. The probe therefore must
+        not pass. But a failure of this probe means that an alert has fired, which is not true either. The result is
+        thus unknown.
         """
         for alert, pending_since in call_with_cpu_limit(list_pending_alerts, rules, self._names, self._labels):
             if alert in self._pending_start_times or len(self._pending_start_times) < _MAX_TRACKED_ALERTS:
@@ -219,8 +221,8 @@ def evaluate_alertmanager_alerts(
     """Evaluate the alerts of an Alertmanager. Raises ProbeUnavailableError if the response is not JSON.
 
     Returns:
-        The first selected alert or None, the time at which it expires unless Prometheus repeats it, and the time of the
-        latest update of any alert. Times are seconds since the epoch, or 0.
+        Three values: the first selected alert or None, that alert's expiry time, and the time of the latest update of
+        any alert. An alert expires unless Prometheus sends it again. Times are seconds since the epoch, or 0.
     """
     alerts = _parse_json(response)
     updated_at = max((_parse_timestamp(alert["updatedAt"]) for alert in alerts), default=0.0)

@@ -39,9 +39,9 @@ class HttpResponse(NamedTuple):
 
 
 async def read_response(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> HttpResponse:
-    """Read the beginning of a response, and redact `secrets` from it because users may see it.
+    """Read the beginning of a response, and redact `secrets`, because the response may be shown to users.
 
-    The errors of aiohttp are passed on.
+    Any aiohttp error propagates to the caller.
     """
     body = bytearray()
     while len(body) < limits.MAX_PROBE_BODY_BYTES and (

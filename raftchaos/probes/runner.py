@@ -1,4 +1,7 @@
-"""The main loop of the probe process: runs each assigned probe at its interval and reports the results."""
+"""The main loop of the probe process: runs each assigned probe at its interval and reports the results.
+
+A *probe* is a repeated check of a service, and a *prober* is the object that performs the checks of one probe.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ PROBERS: Final[dict[str, Callable[[Any, Any, ProbeAccess], Prober]]] = {
 """The prober for each probe type that runs in this process. The main process handles the other types itself."""
 
 _MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
-"""If this process notices a timeout later than this, it does not blame the service for the missing response."""
+"""The longest delay with which this process may notice a timeout and still attribute the timeout to the service."""
 
 
 class ProbeRunner:
@@ -68,15 +71,15 @@ class ProbeRunner:
             task = asyncio.create_task(self._run_repeatedly(key, probes[key], index / len(new_keys)))
             self._running[key] = probes[key], task
 
-    async def _run_repeatedly(self, key: str, probe: ResolvedProbe, stagger: float) -> None:
+    async def _run_repeatedly(self, key: str, probe: ResolvedProbe, stagger_fraction: float) -> None:
         """Run a probe until this task is canceled.
 
         Args:
-            stagger: The fraction by which the first interval is shortened. Probes that always ran at the same moment
-                would delay each other, which would make their services seem slow.
+            stagger_fraction: The fraction by which the first interval is shortened. Probes that always ran at the same
+                moment would delay each other, which would make their services seem slow.
         """
         prober = create_prober(probe, self._access)
-        next_check_at = time.monotonic() - stagger * probe.interval_seconds
+        next_check_at = time.monotonic() - stagger_fraction * probe.interval_seconds
         try:
             while True:
                 self._on_result(await run_probe_once(key, probe, prober))
@@ -114,7 +117,7 @@ def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Pr
 
 async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> ProbeResult:
     """Run a probe once, within its timeout."""
-    started = time.monotonic()
+    started_at = time.monotonic()
     prober.measured_value = None
     prober.key = key
     try:
@@ -123,18 +126,18 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     except ProbeUnavailableError as error:
         failure = error.failure
     except TimeoutError:
-        failure = _timeout_failure(probe, prober, time.monotonic() - started)
+        failure = _timeout_failure(probe, prober, time.monotonic() - started_at)
     except Exception as error:  # An unforeseen response must not end the other probes.
         log.exception("the probe %s could not be run", probe.name)
         failure = ProbeCrashed(repr(error))
     value = prober.measured_value
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
         value = None
-    return ProbeResult(key, failure, 1000 * (time.monotonic() - started), value)
+    return ProbeResult(key, failure, 1000 * (time.monotonic() - started_at), value)
 
 
 def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:
-    """Blame a timeout on the service, unless this process woke up late or was waiting for something else."""
+    """Attribute a timeout to the service, unless this process woke up late or was waiting for something else."""
     if elapsed_seconds > probe.timeout_seconds + _MAX_WAKEUP_DELAY_SECONDS:
         return MeasurementTimeout(probe.timeout_seconds, "cpu")
     operation = prober.pending_operation()

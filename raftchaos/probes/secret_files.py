@@ -1,4 +1,7 @@
-"""Reads the secrets that probes send in HTTP headers from the peer's secret directory."""
+"""Reads the secrets that probes send in HTTP headers from the peer's secret directory.
+
+A *probe* is a repeated check of a service, such as an HTTP request.
+"""
 
 from __future__ import annotations
 

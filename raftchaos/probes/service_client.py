@@ -1,5 +1,7 @@
 """The TCP and HTTP client that probes and loads use to reach a service.
 
+A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate.
+
 Each client has its own worker for DNS lookups, so a lookup that hangs delays no other probe. All sockets come from a
 `ProbeAccess`, which enforces the peer's address policy. Errors are divided into failures of the service
 (`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).
@@ -59,7 +61,7 @@ Any other error means that the lookup itself failed.
 _KEEP_ALIVE_SECONDS: Final = 86_400.0
 """The time for which an idle keep-alive connection stays open."""
 _EARLY_CLOSE_SECONDS: Final = 0.05
-"""The time to wait for a new connection to be closed. It allows a proxy to try the service behind it."""
+"""How long to watch whether the server closes a new connection. A proxy needs this time to try its own backend."""
 _HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
 """The delay before the next address is tried in parallel, as RFC 8305 recommends."""
 
@@ -138,7 +140,7 @@ class ServiceClient:
 
     @property
     def pending_operation(self) -> PendingOperation | None:
-        """The local preparation of a request that is still under way, if any."""
+        """The preparatory operation of a request that is still in progress, such as a DNS lookup, or None."""
         if self._awaiting_secrets:
             return "secret"
         if self._certificate_worker.busy:
@@ -260,7 +262,7 @@ class ServiceClient:
                 self._session_for_request(tls, keep_alive) as session,
                 session.request(method, url, headers=headers | secret_headers, data=body, **options) as raw_response,
             ):
-                # Strip a scheme such as "Bearer".
+                # Redact only the credential itself, without a scheme such as "Bearer".
                 secrets = [secret.split(maxsplit=1)[-1] for secret in secret_headers.values()]
                 response = await read_response(raw_response, secrets)
                 raw_response.close()  # Discard the rest of the body.
@@ -299,14 +301,15 @@ class ServiceClient:
         return self._tls
 
     def _create_socket(self, address_info: AddrInfoType) -> socket.socket:
-        """Create the socket for a resolved address. The address policy thus applies whatever host name was used."""
-        return self._access.start_connect(str(address_info[4][0]), int(address_info[4][1]))
+        """Create the socket for a resolved address, so that the address policy applies regardless of the host name."""
+        *_, socket_address = address_info
+        host, port, *_ = socket_address
+        return self._access.start_connect(str(host), int(port))
 
     def local_failure(self, error: object) -> AddressForbidden | LocalNetworkError | None:
         """Return why this machine did not attempt a connection, or None if it did."""
-        if isinstance(
-            error, AddressBlockedError
-        ):  # If the host's other addresses also failed, the error has a different type.
+        # If the host has other addresses that also failed, the combined error has a different type.
+        if isinstance(error, AddressBlockedError):
             return AddressForbidden(str(error.strerror))
         if isinstance(error, OSError) and error.errno in _LOCAL_RESOURCE_ERRNOS:
             return LocalNetworkError(error.strerror or str(error))

@@ -1,6 +1,11 @@
 """The main process's supervisors for the child processes that run probes and send loads.
 
-A child process is started when there is work for it, and is replaced if it dies.
+A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate, and its *write audit*
+checks that confirmed writes can be read back. A *traffic bucket* holds a load's statistics of one second. Loads are
+sent only while the node holds a *lease*, a time-limited permission from the leader.
+
+A child process is started when there is work for it, and is replaced if it dies. Its *assignment* lists all its current
+work.
 """
 
 from __future__ import annotations
@@ -68,8 +73,8 @@ class _OnDemandProcess(ChildProcess):
 class ProbeProcess(_OnDemandProcess):
     """The supervisor of the probe process, which runs each probe immediately and then at its interval.
 
-    No method waits for the process. While the process is dead or frozen there are no results, which says nothing about
-    the service.
+    No method waits for the process. While the process is dead or frozen, there are no results. Such a gap does not mean
+    that the service has failed.
     """
 
     def __init__(

@@ -22,13 +22,14 @@ class TcpProber(Prober):
 
     async def check(self) -> ProbeFailure | None:
         """Open one connection and check how long that took."""
-        started = time.monotonic()
+        started_at = time.monotonic()
         try:
+            # The connection is held open briefly to see whether the server closes it. That time is not latency.
             seconds_held_open = await self._client.check_connection(*self._address, self.timeout)
         except ServiceUnreachableError as error:
             return error.failure
-        return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started - seconds_held_open))
+        return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started_at - seconds_held_open))
 
     def pending_operation(self) -> PendingOperation | None:
-        """Return the local preparation that is still under way, such as a DNS lookup."""
+        """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""
         return self._client.pending_operation

@@ -1,7 +1,8 @@
 """The unprivileged operations of probes: connecting, resolving names and reading world-readable files.
 
-Each operation checks the object that a name has led to, not the name itself. A name could be redirected between the
-check and its use (a time-of-check to time-of-use race).
+A *probe* is a repeated check of a service. Each operation checks permissions on the resolved address or the opened
+file, not on the host name or path. Otherwise the name could be redirected between the check and its use (a
+time-of-check to time-of-use race).
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         destination = udp_socket.getpeername()
     if not policy.allow_link_local and is_link_local(destination[0]):
         raise AddressBlockedError(
-            f"{destination[0]} is a link-local or metadata address, which only a peer with probe-link-local may contact"
+            f"{destination[0]} is a link-local or metadata address; to allow it, start the peer with --probe-link-local"
         )
     if port in policy.blocked_ports and _is_local_address(_parse_ip(destination[0])):
         raise AddressBlockedError(f"{port} is a port of this peer itself, which experiments may not contact")
@@ -85,10 +86,13 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
 
 def _is_local_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     """Return whether an address belongs to this machine, according to the kernel's routing table."""
-    packed = address.packed
+    address_bytes = address.packed
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     # A `struct rtmsg`, followed by one attribute that holds the destination.
-    query = struct.pack("BB10xHH", family, 8 * len(packed), _RTA_HEADER_BYTES + len(packed), _RTA_DST) + packed
+    query = (
+        struct.pack("BB10xHH", family, 8 * len(address_bytes), _RTA_HEADER_BYTES + len(address_bytes), _RTA_DST)
+        + address_bytes
+    )
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
         netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _RTM_GETROUTE, _NLM_F_REQUEST) + query)
         return netlink.recv(_MAX_NETLINK_REPLY_BYTES)[_ROUTE_TYPE_OFFSET] == _RTN_LOCAL
@@ -118,7 +122,7 @@ def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = Fal
     Args:
         path: The file, or an empty string for the certificates that this machine trusts.
         protects_secret: Whether the request carries a secret. The file then decides which servers can receive the
-            secret, so only root or the current user may be able to write it.
+            secret, so the file must be writable only by root or the current user.
         public: Whether the file must be world-readable.
     """
     if not path:
@@ -229,4 +233,5 @@ def _is_on_procfs(directory_fd: int) -> bool:
     statfs_buffer = (ctypes.c_long * 32)()
     if ctypes.CDLL(None, use_errno=True).fstatfs(directory_fd, statfs_buffer) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return int(statfs_buffer[0]) == _PROC_SUPER_MAGIC
+    file_system_type = int(statfs_buffer[0])  # `f_type` is the first field of `struct statfs`.
+    return file_system_type == _PROC_SUPER_MAGIC

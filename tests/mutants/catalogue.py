@@ -61,7 +61,7 @@ MUTANTS = (
     Mutant(
         "lease rule 1: a leader first commits an entry of its own",
         "agent.leader:Leader._may_act",
-        "announced",
+        "is_announced",
         PEERS,
         "return True",
     ),
@@ -450,14 +450,14 @@ MUTANTS = (
     Mutant(
         "a new peer does not inherit the membership of its name",
         "peer.membership:is_admitted",
-        "voted",
+        "was_admitted",
         "simulation/test_newcomer.py",
         "True",
     ),
     Mutant(
         "only a former voter shuts down as removed",
         "peer.shutdown:ShutdownMonitor.removed",
-        "voted",
+        "was_admitted",
         REPLACED,
         "return self._replica.removed",
     ),

@@ -1,4 +1,8 @@
-"""The write audit's client for a service that stores and returns records over HTTP."""
+"""The write audit's client for a service that stores and returns records over HTTP.
+
+A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
+*load* defines the requests that write. The load's `ledger` field holds the audit's settings.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +30,8 @@ class HttpStore(Store):
     """A store behind an HTTP API whose response format is unknown.
 
     A record counts as present if its name occurs in a response. A response may mention each record several times, for
-    example as an ID and in a link. A record therefore counts as duplicated only if it is mentioned twice as often as
-    usual.
+    example as an ID and in a link. A record therefore counts as duplicated only if it is mentioned at least twice as
+    often as the least-mentioned record.
 
     If the URL contains the placeholder `RECORD_PLACEHOLDER`, each record is read with its own request. Otherwise, one
     request lists all records.
@@ -43,7 +47,8 @@ class HttpStore(Store):
     def _insert_record_name(self, text: str, number: int) -> str:
         """Replace the placeholder in `text` with the name of a record.
 
-        The suffix ensures that no name is a prefix of another, which a search would also match.
+        The suffix `-r` ensures that no name is a prefix of another. Otherwise a search for record 1 would also find
+        record 10.
         """
         return text.replace(RECORD_PLACEHOLDER, f"{self.audit_id}-{number}-r")
 
@@ -77,7 +82,7 @@ class HttpStore(Store):
     async def read(self, last_number: int) -> list[int]:
         if RECORD_PLACEHOLDER not in self.url:
             return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
-        # No record has the number 0, so any mention of it is an echo of the request.
+        # No record has the number 0, so a mention of record 0 shows that responses repeat the requested name.
         echo_count = (await self._count_mentions(0, [0]))[0]
         counts: Counter[int] = Counter()
         numbers = iter(range(1, last_number + 1))
@@ -117,8 +122,10 @@ class HttpStore(Store):
             async for data in response.content.iter_any():
                 if response.content.total_bytes > _MAX_RESPONSE_BYTES:
                     raise StoreResponseError(f"the response has more than {_MAX_RESPONSE_BYTES} bytes")
+                # The split alternates between other text and captured record numbers.
                 *parts, tail = self._name_pattern.split(tail + data)
-                mentions.update(mentioned for mentioned in map(int, parts[1::2]) if mentioned in counted_numbers)
+                mentioned_numbers = map(int, parts[1::2])
+                mentions.update(mention for mention in mentioned_numbers if mention in counted_numbers)
                 tail = tail[-max_name_length:]  # A name may continue in the next chunk.
         return mentions
 

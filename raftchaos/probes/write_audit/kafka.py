@@ -1,5 +1,8 @@
 """The write audit's minimal Kafka client.
 
+A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
+*load* is the stream of writes.
+
 The records of all audits are messages in partition 0 of one topic. The producer is not idempotent. The client uses the
 oldest API versions that Kafka 4 still supports: https://kafka.apache.org/protocol
 """
@@ -37,9 +40,10 @@ They are the attributes, last offset delta, first and last timestamps, producer 
 """
 _COMPRESSION_MASK: Final = 0b111
 _CRC32C_POLYNOMIAL: Final = 0x82F63B78
+_LEADER_NOT_AVAILABLE: Final = 5
 _ERROR_NAMES: Final = {
     3: "UNKNOWN_TOPIC_OR_PARTITION",
-    5: "LEADER_NOT_AVAILABLE",
+    _LEADER_NOT_AVAILABLE: "LEADER_NOT_AVAILABLE",
     6: "NOT_LEADER_OR_FOLLOWER",
     7: "REQUEST_TIMED_OUT",
     19: "NOT_ENOUGH_REPLICAS",
@@ -91,11 +95,12 @@ class _WireReader:
         # Skip the number of topics and the topic's name.
         self.read_bytes(4)
         self.read_string()
-        _raise_for_error_code(self.unpack(">iih")[2])
+        _partition_count, _partition_index, error_code = self.unpack(">iih")
+        _raise_for_error_code(error_code)
 
 
 class KafkaStore(PooledStore):
-    """A Kafka topic. Each connection goes to the partition's leader, which the broker in the URL names."""
+    """A Kafka topic. The client asks the broker in the URL for the partition's leader, and connects to that leader."""
 
     async def write(self, number: int) -> int:
         batch = _encode_batch(f"{self.audit_id}-{number}".encode())
@@ -171,7 +176,7 @@ class KafkaStore(PooledStore):
                 return await self.connect(*brokers[leader], cleanup)
             _replicas = response.read_bytes(4 * len(response.read_array_range()))
             _in_sync_replicas = response.read_bytes(4 * len(response.read_array_range()))
-        raise StoreResponseError(_ERROR_NAMES[5])
+        raise StoreResponseError(_ERROR_NAMES[_LEADER_NOT_AVAILABLE])
 
 
 def _raise_for_error_code(code: int) -> None:
@@ -194,10 +199,12 @@ async def _send_request(connection: StoreConnection, api: tuple[int, int], body:
 
 def _encode_batch(value: bytes) -> bytes:
     """Encode a record batch with one message, whose value must be short enough for one-byte lengths."""
+    # A record holds its attributes, timestamp delta and offset delta (all 0), no key, the value, and no headers.
     # Lengths are zigzag varints: n is encoded as 2n, and the -1 of the absent key as 1.
     record = bytes([0, 0, 0, 1, 2 * len(value)]) + value + b"\0"
     now_ms = int(1000 * time.time())
     body = struct.pack(_BATCH_HEADER_FORMAT, 0, 0, now_ms, now_ms, -1, -1, -1, 1) + bytes([2 * len(record)]) + record
+    # The fields are the base offset, the length, the leader epoch (none), the format version and the checksum.
     return struct.pack(">qiibI", 0, _BATCH_PREFIX_BYTES + len(body), -1, 2, _crc32c(body)) + body
 
 

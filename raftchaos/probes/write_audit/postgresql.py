@@ -1,8 +1,11 @@
 """The write audit's minimal PostgreSQL client.
 
-The records of all audits are rows of the table `raftchaos_ledger`, which is created if it is missing. The load process
-cannot open sockets itself, as a driver would, so this module implements the necessary part of the protocol:
-https://www.postgresql.org/docs/current/protocol-flow.html
+A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. The
+records of all audits are rows of the table `raftchaos_ledger`, which is created if it is missing. The column `book`
+holds the ID of the audit.
+
+The client runs in a sandbox that cannot open sockets, so it cannot use a regular driver. This module therefore
+implements the necessary part of the protocol: https://www.postgresql.org/docs/current/protocol-flow.html
 """
 
 from __future__ import annotations
@@ -117,7 +120,8 @@ async def _authenticate_with_scram(connection: StoreConnection, password: str) -
     try:
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, password)
     except ScramException:
-        # PostgreSQL accepts passwords that SASLprep rejects and, like libpq, then uses their bytes unchanged.
+        # PostgreSQL accepts passwords that SASLprep normalization rejects. Both the server and libpq then use the
+        # password's bytes unchanged, so do the same.
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, "replaced below")
         client.password = password.encode()
     client_first = client.get_client_first().encode()

@@ -1,7 +1,8 @@
 """The write audit of one load on one node: records each write, and reads the records back after the faults.
 
-The load writes numbered records to a data store. Comparing them with the log of writes reveals confirmed writes that
-were lost, duplicated or reordered.
+A *load* is a stream of requests at a constant rate. Here, each request writes a numbered record to a data store. The
+*write audit* compares the stored records with its own log of writes, which reveals confirmed writes that were lost,
+duplicated or reordered. The load's `ledger` field holds the audit's settings.
 """
 
 from __future__ import annotations
@@ -66,7 +67,11 @@ class WriteAuditRecorder:
     """Performs and verifies the writes of one load. It exists as long as the load, including its pauses."""
 
     def __init__(self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool]) -> None:
-        """Create a recorder. It does not read from the store while `has_lease` returns false."""
+        """Create a recorder.
+
+        `has_lease` returns whether this node has the leader's permission to send requests. Without it, the recorder
+        does not read from the store.
+        """
         load = self._load = assignment.load_parameters
         assert load.ledger is not None
         assert load.url is not None
@@ -104,15 +109,15 @@ class WriteAuditRecorder:
         return asyncio.get_running_loop().time() - self._started_at
 
     def _queue_report(
-        self, write_count: int, confirmed: int, findings: WriteAuditFindings | None, failure: ProbeFailure | None
+        self, write_count: int, confirmed_count: int, findings: WriteAuditFindings | None, failure: ProbeFailure | None
     ) -> None:
-        failed = write_count - confirmed
+        failed_count = write_count - confirmed_count
         self._pending_report = lambda: WriteAuditStatus(
             self._audit_id,
             int(1000 * self._elapsed_seconds()),
             self._sender_count,
-            confirmed,
-            failed,
+            confirmed_count,
+            failed_count,
             self._is_finished,
             findings,
             failure,
@@ -127,17 +132,18 @@ class WriteAuditRecorder:
             The HTTP status of the last response or 0, and the failure or None if the write was confirmed.
         """
         number = self._write_log.begin_write(self._elapsed_seconds())
-        confirmed = False  # A canceled write is recorded as unconfirmed.
+        is_confirmed = False  # A canceled write is recorded as unconfirmed.
         try:
             status, failure = await self._write_with_retries(number)
-            confirmed = failure is None
+            is_confirmed = failure is None
         finally:
-            self._write_log.end_write(number, self._elapsed_seconds(), confirmed=confirmed)
-        # Until the first write is confirmed, each new kind of failure is reported, and so is that confirmation.
-        if not (self._has_confirmed_write or self._is_finished) and (confirmed or failure != self._write_failure):
-            self._has_confirmed_write = confirmed
+            self._write_log.end_write(number, self._elapsed_seconds(), confirmed=is_confirmed)
+        # Until a write is confirmed, report each failure that differs from the last. Then report the first
+        # confirmation.
+        if not (self._has_confirmed_write or self._is_finished) and (is_confirmed or failure != self._write_failure):
+            self._has_confirmed_write = is_confirmed
             self._write_failure = failure
-            self._queue_report(1, int(confirmed), None, failure)
+            self._queue_report(1, int(is_confirmed), None, failure)
         return status, failure
 
     async def _write_with_retries(self, number: int) -> tuple[int, StoreFailure | None]:
@@ -160,12 +166,14 @@ class WriteAuditRecorder:
             await self._verification_due.wait()
             await asyncio.sleep(self._audit_spec.settle_seconds)
             last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
-            overflow = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
+            overflow_failure = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
             while not self._write_log.all_ended(last_number):  # noqa: ASYNC110 - Every write has a timeout.
                 await asyncio.sleep(_OPEN_WRITES_POLL_SECONDS)
             findings, failure = await self._verify(last_number)
             self._is_finished = True
-            self._queue_report(last_number, self._write_log.count_confirmed(last_number), findings, failure or overflow)
+            self._queue_report(
+                last_number, self._write_log.count_confirmed(last_number), findings, failure or overflow_failure
+            )
             await asyncio.Event().wait()
         finally:
             await self._write_store.close()
@@ -174,15 +182,15 @@ class WriteAuditRecorder:
     async def _verify(self, last_number: int) -> tuple[WriteAuditFindings | None, ProbeFailure | None]:
         """Read back the records up to `last_number`, and return the findings or the reason why there are none.
 
-        A write may take time to become visible, in a queue or on its way to a replica. Records therefore count as lost
-        only if a further read finds no more of them. If the audit reads from a different URL, the second read is
-        delayed by `settle_seconds`, so that the last write also has that long to become visible.
+        A write may take time to become visible, in a queue or on its way to a replica. Missing records therefore count
+        as lost only if a further read does not reduce their number. If the audit reads from a different URL, the second
+        read is delayed by `settle_seconds`, so that the last write also has that long to become visible.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()
         if not confirmed_count:
             return None, NothingToVerify(self._write_failure)
-        previous: WriteAuditFindings | None = None
+        previous_findings: WriteAuditFindings | None = None
         settle_seconds = self._audit_spec.settle_seconds if self._audit_spec.read else 0.0
         try:
             async with asyncio.timeout(self._assignment.read_timeout_seconds + settle_seconds):
@@ -193,21 +201,26 @@ class WriteAuditRecorder:
                         failure = ReadBackFailed(_store_failure(error, self._load.timeout_seconds))
                     else:
                         if not findings.lost.count or (
-                            previous is not None and findings.lost.count >= previous.lost.count
+                            previous_findings is not None and findings.lost.count >= previous_findings.lost.count
                         ):
                             break
-                        if previous is None:
+                        if previous_findings is None:
                             await asyncio.sleep(settle_seconds)
-                        previous = findings
+                        previous_findings = findings
                         failure = RecordsStillAppearing()
                     await asyncio.sleep(_REREAD_INTERVAL_SECONDS)
         except TimeoutError:
             return None, failure
         # Records that seem lost may only be missing from the page that the store returned.
-        if findings.lost.count and previous is not None and not self._read_store.reads_all_records and highest_number:
+        if (
+            findings.lost.count
+            and previous_findings is not None
+            and not self._read_store.reads_all_records
+            and highest_number
+        ):
             if self._write_log.count_confirmed(highest_number) < confirmed_count:
                 return None, NewestRecordsMissing(highest_number)
-            if findings.lost.count > previous.lost.count:
+            if findings.lost.count > previous_findings.lost.count:
                 return None, RecordsDisappearing()
         # If no record is found at all, a wrong read URL is more likely than a total loss.
         if findings.lost.count == confirmed_count and self._audit_spec.read is not None:

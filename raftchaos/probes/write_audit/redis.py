@@ -1,6 +1,7 @@
 """The write audit's minimal Redis client, for a single server, a cluster, or servers behind sentinels.
 
-The records of an audit are the elements of a list whose key is the audit ID.
+A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. The
+records of an audit are the elements of a list whose key is the audit ID.
 """
 
 from __future__ import annotations
@@ -24,7 +25,11 @@ _MAX_LENGTH_DIGITS: Final = 3  # Only short bulk strings are expected, so longer
 
 
 class RedisStore(PooledStore):
-    """A Redis deployment. Like common clients, this one asks a sentinel only when it connects, and follows MOVED."""
+    """A Redis deployment.
+
+    Like common clients, this client asks a sentinel for the primary only when it connects, and follows a cluster's
+    MOVED redirects.
+    """
 
     _redirect_address: tuple[str, int] | None = None
 
@@ -61,7 +66,8 @@ class RedisStore(PooledStore):
         port = self.url_parts.port or _DEFAULT_PORT
         if self.url_parts.scheme == "redis+sentinel":
             host, port = await self._find_primary(host, self.url_parts.port or _DEFAULT_SENTINEL_PORT)
-        # The redirect is forgotten if its server is unreachable. The server in the URL then names the successor.
+        # Forget the redirect until the connection succeeds. If the redirect's server is unreachable, the next attempt
+        # goes to the server in the URL, which redirects to the replacement.
         redirect_address = self._redirect_address
         self._redirect_address = None
         connection = await self.connect(*(redirect_address or (host, port)), cleanup)
@@ -70,12 +76,14 @@ class RedisStore(PooledStore):
             await connection.writer.start_tls(await self.tls_context(), server_hostname=host)
         if self.password:
             await self._log_in(connection)
-        if self.url_parts.scheme != "redis+sentinel" and self.path.strip("0"):
+        is_default_database = not self.path.strip("0")  # The path is empty or names database 0.
+        if self.url_parts.scheme != "redis+sentinel" and not is_default_database:
             await _send_commands(connection, ("SELECT", self.path))
         return connection
 
     async def _log_in(self, connection: StoreConnection) -> None:
-        await _send_commands(connection, ("AUTH", *filter(None, [self.user]), self.password))
+        credentials = (self.user, self.password) if self.user else (self.password,)
+        await _send_commands(connection, ("AUTH", *credentials))
 
     async def _find_primary(self, host: str, port: int) -> tuple[str, int]:
         with contextlib.ExitStack() as cleanup:

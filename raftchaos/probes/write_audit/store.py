@@ -1,4 +1,8 @@
-"""The interface of the data stores that a write audit can use, and a connection pool for their clients."""
+"""The interface of the data stores that a write audit can use, and a connection pool for their clients.
+
+A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
+*load* is the stream of writes, which are sent at a constant rate.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +93,7 @@ class Store(ABC):
                 return await self.client.tls_context(self.load)
         except ProbeUnavailableError as error:
             if not isinstance(error.failure, CertificatesUnreadable | HelperFailed):
-                raise  # Reading certificates fails in no other way.
+                raise  # This is unexpected: reading certificates fails only in those two ways.
             raise StoreOperationError(error.failure) from None
 
 
@@ -120,7 +124,7 @@ class PooledStore(Store):
         self.user = unquote(self.url_parts.username or "")
         self.password = unquote(self.url_parts.password or "")
         self.path = unquote(self.url_parts.path[1:])
-        self._idle: list[StoreConnection] = []
+        self._idle_connections: list[StoreConnection] = []
         self._pool_slots = asyncio.Semaphore(MAX_CONNECTIONS)
 
     @abstractmethod
@@ -139,19 +143,21 @@ class PooledStore(Store):
         async with self._pool_slots:
             with contextlib.ExitStack() as cleanup:
                 cleanup.callback(self._abort_idle_connections)
-                if self._idle:
-                    connection = self._idle.pop()
+                if self._idle_connections:
+                    connection = self._idle_connections.pop()
                     cleanup.callback(connection.writer.transport.abort)
                 else:
                     connection = await self.open_ready_connection(cleanup)
                 yield connection
                 cleanup.pop_all()
-                self._idle.append(connection)
+                self._idle_connections.append(connection)
 
     async def close(self) -> None:
         self._abort_idle_connections()
 
     def _abort_idle_connections(self) -> None:
-        for connection in self._idle:  # Abort first, because a writer that is collected while open emits a warning.
+        for (
+            connection
+        ) in self._idle_connections:  # Abort first, because a writer that is collected while open emits a warning.
             connection.writer.transport.abort()
-        self._idle.clear()
+        self._idle_connections.clear()

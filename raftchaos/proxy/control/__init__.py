@@ -1,9 +1,10 @@
 """The control channel between the main process and the proxy process.
 
-The main process holds the *desired state*: which proxies exist, which faults are active, and when their leases end. It
-sends that state over a Unix socket, together with the listening sockets, and fetches effects and traffic statistics in
-return. Either process can outlive the other. A new proxy process receives the desired state again, and a new main
-process *adopts* the proxy process that is still running.
+The main process holds the *desired state*: which proxies exist, which faults are active, and when their *leases* end. A
+fault may stay active only until its lease ends. The main process sends that state over a Unix socket, together with the
+listening sockets. In return it fetches traffic statistics and *effects*, the counters of what each fault has affected.
+Either process can outlive the other. A new proxy process receives the desired state again, and a new main process
+*adopts* the proxy process that is still running.
 
 Used by both processes:
 
@@ -17,6 +18,6 @@ In the main process:
 
 In the proxy process:
 
-- `server` executes requests on the data plane, and exits if no main process connects for too long.
+- `server` applies requests to the proxies, and exits if no main process connects for too long.
 - `reaper_watchdog` restarts the *reaper*, the watchdog that reverts all faults when the main process dies.
 """

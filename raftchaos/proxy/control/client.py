@@ -4,6 +4,9 @@
 
 `ControlChannel`, which the server also uses, works on a plain socket because asyncio transports cannot pass file
 descriptors.
+
+A *lease* is the time until which faults may stay active. A fault's *effects* are counters of what it has affected. A
+*traffic bucket* holds the statistics of one second.
 """
 
 from __future__ import annotations
@@ -209,7 +212,7 @@ class ProxyClient:
         *,
         timeout: float = limits.CONTROL_CALL_TIMEOUT,
     ) -> tuple[T, list[int]]:
-        """Send a request with file descriptors. Return the result and the received descriptors, to be closed."""
+        """Send a request with descriptors. Return the result and the received descriptors, which the caller closes."""
         try:
             async with self._lock, asyncio.timeout(timeout):
                 response, response_fds = await self._reconnect_and_send(operation, argument, fds, timeout)
@@ -242,18 +245,18 @@ class ProxyClient:
         self._last_request_id += 1
         try:
             await self._channel.send(ControlRequest(self._last_request_id, operation, argument), fds, timeout=timeout)
-            received = await self._channel.receive(ControlResponse, timeout=timeout)
+            message_and_fds = await self._channel.receive(ControlResponse, timeout=timeout)
         except asyncio.CancelledError:
             self._needs_reconnect = not self._channel.is_closed
             self._channel.close()  # A late response would be mistaken for that of the next request.
             raise
-        if received is None:
+        if message_and_fds is None:
             raise ConnectionError("the connection was closed")
-        response, response_fds = received
+        response, response_fds = message_and_fds
         if response.id != self._last_request_id:
             close_all(response_fds)
             raise FrameError("the response belongs to another request")
-        return received
+        return message_and_fds
 
     async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL_TIMEOUT) -> ProcessInfo:
         """Return the identity and state of the process. A connection with the role "main" keeps the process alive."""
@@ -309,7 +312,11 @@ class ProxyClient:
         await self.call("forget", key)
 
     async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
-        """Send an assignment to the `explore` faults of a run, and return their trial report since the last call."""
+        """Send new trials to the faults whose keys have this prefix, and return the results since the last call.
+
+        A *trial* is one request with a chosen set of faults, in the automatic search for faults that break a service.
+        An assignment holds the trials for the next few seconds.
+        """
         return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
 
     async def telemetry(self) -> Telemetry:

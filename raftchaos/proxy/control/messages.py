@@ -4,6 +4,9 @@ A `ControlRequest` names an operation and gets one `ControlResponse`. The other 
 single operations, which `raftchaos/proxy/DESIGN.md` lists. The decoder validates each message against its class, so
 receivers need no checks of their own.
 
+A *lease* is the time until which faults may stay active. A *trial* is one request with a chosen set of faults, in the
+automatic search for faults that break a service. An *assignment* holds the trials for the next few seconds.
+
 Field names are part of the wire format, and must stay the same across releases.
 """
 
@@ -74,7 +77,7 @@ class ProcessInfo(ControlMessage, frozen=True):
 
 
 class Telemetry(ControlMessage, frozen=True):
-    """The result of the operation `buckets`: traffic statistics and log lines. Buckets and lines are sent only once."""
+    """The result of the operation `cells`: traffic statistics and log lines. Buckets and lines are sent only once."""
 
     buckets: list[bytes]
     """The encoded traffic buckets (the statistics of one second each), oldest first."""

@@ -52,7 +52,7 @@ def call_all(
                     raise Refused(str(response["error"]))
                 results.append(response["result"])
     except (OSError, FrameError) as error:
-        is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
+        is_process_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
         message = f"cannot query the proxy process at {path}: {error}"
-        raise ProxyUnavailable(message, details={"gone": is_gone}) from None
+        raise ProxyUnavailable(message, details={"gone": is_process_gone}) from None
     return results

@@ -23,11 +23,14 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 def is_reaper_running(lock: Path) -> bool:
-    """Return whether a process holds the reaper's lock. This may block on disk I/O."""
+    """Return whether a process holds the reaper's lock. This may block on disk I/O.
+
+    The result is also true if the data directory is missing or unreadable, because a new reaper could not work then.
+    """
     try:
         return is_locked(lock) or not lock.parent.is_dir()
     except OSError:
-        return True  # The data directory is missing or unreadable, so a new reaper could not work either.
+        return True
 
 
 async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: Path, has_faults: asyncio.Event) -> None:

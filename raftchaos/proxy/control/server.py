@@ -1,7 +1,10 @@
 """The control server of the proxy process, which executes the requests that arrive on its Unix socket.
 
-It serves several clients concurrently, each with one request at a time. The process is *orphaned* while no main process
-is connected, and exits if it stays orphaned for too long.
+The *data plane* is the object that runs all proxies and their faults. The *main process* is the raftchaos process that
+controls this one.
+
+The server handles several clients concurrently, each with one request at a time. The process is *orphaned* while no
+main process is connected, and exits if it stays orphaned for too long.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ class ControlServer:
         log_buffer: logs.RingBufferHandler,
         orphan_timeout: float = limits.PROXY_ORPHAN_TIMEOUT,
     ) -> None:
-        """`log_buffer` holds the log lines of this process until the main process fetches the lines."""
+        """Create the server. `log_buffer` holds this process's log lines until the main process fetches them."""
         self._data_plane = data_plane
         self._log_buffer = log_buffer
         self._path = path
@@ -121,10 +124,10 @@ class ControlServer:
     async def _serve(self, channel: ControlChannel, is_allowed: bool) -> None:
         try:
             while is_allowed:
-                received = await channel.receive(ControlRequest)
-                if received is None:
+                request_and_fds = await channel.receive(ControlRequest)
+                if request_and_fds is None:
                     return
-                response, fds = await self._handle_request(channel, *received)
+                response, fds = await self._handle_request(channel, *request_and_fds)
                 await channel.send(response, fds, timeout=limits.CONTROL_CALL_TIMEOUT)
         except (OSError, TimeoutError, FrameError) as error:
             log.warning("closing a control connection after an error: %s", str(error) or type(error).__name__)
@@ -163,7 +166,7 @@ class ControlServer:
             self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan_timeout, self.stop)
 
     # ---- Operations (see "The control protocol" in DESIGN.md). `_do_NAME` handles the operation NAME, and the
-    # annotation of `argument` is the type to which the argument is decoded. Descriptors that a handler leaves in `fds` are
+    # annotation of `argument` is the type to which it is decoded. Descriptors that a handler leaves in `fds` are
     # closed.
 
     async def _do_hello(self, argument: str | None, fds: list[int]) -> HandlerResult:
@@ -214,11 +217,10 @@ class ControlServer:
         return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
-        return Telemetry(
-            *self._data_plane.take_buckets(),
-            self._log_buffer.drain(),
-            self._data_plane.aggregator.traffic.to_builtins(),
-        ), []
+        """Return the telemetry. "Cells" is the protocol's name for the traffic statistics of single seconds."""
+        buckets, dropped_count = self._data_plane.take_buckets()
+        log_lines = self._log_buffer.drain()
+        return Telemetry(buckets, dropped_count, log_lines, self._data_plane.aggregator.traffic.to_builtins()), []
 
     async def _do_stats(self, argument: None, fds: list[int]) -> HandlerResult:
         return self._data_plane.stats(), []

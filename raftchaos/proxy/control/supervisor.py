@@ -5,6 +5,9 @@ The supervisor starts the proxy process, or *adopts* one that has outlived the p
 starts another and restores that state.
 
 `ProxyProcessHandle` represents the operating system process, whether it was started or adopted.
+
+A *lease* is the time until which faults may stay active. A fault's *effects* are counters of what it has affected. A
+*traffic bucket* holds the statistics of one second.
 """
 
 from __future__ import annotations
@@ -81,7 +84,8 @@ class ProxyProcessHandle:
 
     def cpu_ticks(self) -> int:
         """Return the CPU time that the process has used, in clock ticks."""
-        return self._read_stat()[1]
+        _state, ticks = self._read_stat()
+        return ticks
 
     def is_hung(self, previous_ticks: int) -> bool:
         """Return whether the process is making no progress.
@@ -90,7 +94,9 @@ class ProxyProcessHandle:
         for neither a CPU nor a disk.
         """
         state, ticks = self._read_stat()
-        return state in "TtZX" or (ticks <= previous_ticks and state not in "RD")
+        is_stopped_or_dead = state in "TtZX"
+        is_waiting_for_cpu_or_disk = state in "RD"
+        return is_stopped_or_dead or (ticks <= previous_ticks and not is_waiting_for_cpu_or_disk)
 
     def _read_stat(self) -> tuple[str, int]:
         """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
@@ -189,8 +195,8 @@ class ProxySupervisor:
         self.traffic = TrafficTotals()
         """The traffic totals of the process at its last ping.
 
-        The totals of a lost process remain until its successor reports, because a counter that fell to 0 and came back
-        would look like new traffic.
+        The totals of a lost process remain until its successor reports, because a counter that dropped to 0 and then
+        returned to its old value would look like new traffic.
         """
         self.restarts = 0
         """The number of times that a lost process was replaced."""
@@ -312,13 +318,15 @@ class ProxySupervisor:
         """
         try:
             client = await ProxyClient.connect(self._socket_path)
-            hello = await client.hello()
-            self._child = ProxyProcessHandle(hello.pid, None)
+            process_info = await client.hello()
+            self._child = ProxyProcessHandle(process_info.pid, None)
         except (ProxyUnavailable, ProcessLookupError):
             return False
-        if hello.version != VERSION:
+        if process_info.version != VERSION:
             log.info(
-                "replacing the proxy process %d, which runs a different release (%s)", self._child.pid, hello.version
+                "replacing the proxy process %d, which runs a different release (%s)",
+                self._child.pid,
+                process_info.version,
             )
             self._inherited_sockets = dict(await client.take_sockets())
             await client.shutdown()
@@ -368,8 +376,8 @@ class ProxySupervisor:
             await client.add_proxy(proxy, sock)
         self._drop_expired_faults()
         await self._send_all_leases(client)
-        refused = await client.set_faults([self._with_lease(spec) for spec in self._desired_faults.values()])
-        for key, reason in refused.items():
+        refusal_reasons = await client.set_faults([self._with_lease(spec) for spec in self._desired_faults.values()])
+        for key, reason in refusal_reasons.items():
             log.error("the fault %s is no longer active after the restart of the proxy process: %s", key, reason)
             self._desired_faults.pop(key, None)
 
@@ -420,25 +428,26 @@ class ProxySupervisor:
 
     # ---- Faults
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         """Inject a fault or change its parameters, and return once it is active. Idempotent.
 
         Raises:
             FaultRefused: The proxy process rejects the fault.
             ProxyUnavailable: The proxy process does not respond.
         """
-        existing = self._desired_faults.get(wanted.key)
-        spec = structs.replace(wanted, first_injected_at=(existing or wanted).first_injected_at or self._clock.boot())
-        self.set_lease(wanted.lease_end, wanted.lease)
+        existing_fault = self._desired_faults.get(fault.key)
+        first_injected_at = (existing_fault or fault).first_injected_at or self._clock.boot()
+        spec = structs.replace(fault, first_injected_at=first_injected_at)
+        self.set_lease(fault.lease_end, fault.lease)
         client = self._require_client()
-        if wanted.lease_end < self._lease_ends[wanted.lease]:
+        if fault.lease_end < self._lease_ends[fault.lease]:
             self._lease_changed.set()
         self._injections_in_flight += 1
         try:
             await client.inject(spec)
         finally:
             self._injections_in_flight -= 1
-        self._desired_faults[wanted.key] = spec
+        self._desired_faults[fault.key] = spec
         if self._client is not client:  # The process was lost after it had responded.
             raise ProxyUnavailable("the proxy process exited while injecting the fault")
 
@@ -482,7 +491,7 @@ class ProxySupervisor:
         return self._reverted_effects.get(key, {})
 
     async def effects(self) -> dict[str, Effects]:
-        """Return the effects of the active faults and of the reverted ones that were not forgotten, by key."""
+        """Return the effects of all active faults, and of reverted faults until `forget` is called, by key."""
         if self._client is not None:
             self._current_effects = await self._coalesce("effects", self._client.effects)
         return {
@@ -509,9 +518,12 @@ class ProxySupervisor:
         if self._client is not None:
             await self._client.forget(key)
 
-    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Send an assignment to the `explore` faults of a run, and return their report. Raises ProxyUnavailable."""
-        return await self._require_client().exchange(key_prefix, deal, self._clock.boot())
+    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
+        """Send new trials to the faults whose keys have this prefix, and return their results. Raises ProxyUnavailable.
+
+        A *trial* is one request with a chosen set of faults, in the automatic search for faults that break a service.
+        """
+        return await self._require_client().exchange(key_prefix, assignment, self._clock.boot())
 
     # ---- Proxies
 
@@ -534,9 +546,9 @@ class ProxySupervisor:
 
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return copies of the process's listening sockets by proxy name. The caller must close them."""
-        inherited = self._inherited_sockets
+        inherited_sockets = self._inherited_sockets
         self._inherited_sockets = {}
-        return {**await self._require_client().take_sockets(), **inherited}
+        return {**await self._require_client().take_sockets(), **inherited_sockets}
 
     async def proxies(self) -> dict[str, ProxySpec]:
         """Return the proxies that the process is running, including any that the previous main process created."""
@@ -552,7 +564,7 @@ class ProxySupervisor:
         self._buckets.clear()
         return buckets
 
-    def _store_buckets(self, buckets: Sequence[bytes], dropped: int) -> None:
-        free_slots = limits.MAX_QUEUED_BUCKETS - len(self._buckets)
-        self.dropped_buckets += dropped + max(0, len(buckets) - free_slots)
+    def _store_buckets(self, buckets: Sequence[bytes], dropped_count: int) -> None:
+        free_capacity = limits.MAX_QUEUED_BUCKETS - len(self._buckets)
+        self.dropped_buckets += dropped_count + max(0, len(buckets) - free_capacity)
         self._buckets.extend(buckets)

@@ -14,7 +14,7 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
     [
         (503, "", "passed", ""),  # what the service must answer then
         (200, "", "failed", "'the shop answers' was failing for"),
-        (200, "http://169.254.169.254/", "inconclusive", "only a peer with probe-link-local may contact"),
+        (200, "http://169.254.169.254/", "inconclusive", "to allow it, start the peer with --probe-link-local"),
     ],
 )
 def test_the_verdict_is_what_a_node_beside_the_targets_sees(

@@ -90,7 +90,7 @@ def test_risky_choices_are_warned_of(world: OperatorDriver) -> None:
     assert len(warnings) == 3, told
     for words in (
         "without spec.steadyState",
-        "'end it' does cannot be reverted",
+        "the effects of the step 'end it' cannot be reverted",
         "the secret in the headers of 'shop'",
     ):
         assert any(words in line for line in warnings), told

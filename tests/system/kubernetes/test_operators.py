@@ -96,7 +96,7 @@ def test_without_the_definition_of_scenarios_all_else_runs_and_it_is_said_once(w
         world.apply("unknown", steps=[{**faults[0], "scenario": "slow-shop"}])
         world.wait("plain", "Completed")
         world.wait("built-in", "Completed")
-        words = "found no definition of ChaosScenario in Kubernetes, so slow-shop cannot be looked up"
+        words = "the ChaosScenario CustomResourceDefinition is not installed, so slow-shop cannot be looked up"
         wait_until(lambda: words in world.log.read_text(), 10, "it is said")
     finally:
         made = {key: definition["metadata"][key] for key in ("name",)}

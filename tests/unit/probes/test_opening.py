@@ -170,7 +170,7 @@ def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
             except AddressBlockedError as error:
                 print(error)
     """
-    assert "only a peer with probe-link-local may contact" in printed_with_addresses(code, "169.254.169.254")
+    assert "to allow it, start the peer with --probe-link-local" in printed_with_addresses(code, "169.254.169.254")
 
 
 def printed_with_addresses(code: str, *addresses: str) -> str:
