@@ -1,8 +1,10 @@
 """`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording.
 
-A *recording* (`ChaosAnalytics`) stores the metrics. This module selects the range and the step to read from it, and
-passes the resulting series to the statistical packages. An *insight* is a forecast for half an hour ahead with a
-recommendation; it is *due* once that time has passed and its outcome is known. The *impact* of a task is the change in
+A *recording* (`ChaosAnalytics`) stores the metrics. This module selects the time range and the *step* (the seconds per
+value) to read, and passes the resulting series to the statistical packages.
+
+An *insight* is a forecast for half an hour ahead with a recommendation. It becomes *due* once that half hour has passed
+and the actual value is known. A *task* is one execution of a chaos experiment, and its *impact* is the change in
 latency and errors that its faults caused.
 """
 
@@ -61,9 +63,9 @@ MIN_FORECAST_MINUTES: Final = 30
 HORIZON_MINUTES: Final = 30
 """The horizon of insights, and the default horizon of forecasts."""
 MAX_INSIGHTS: Final = 500
-"""The limit for the pending insights, and separately for those whose outcome is known."""
+"""At most this many pending insights are kept, and as many due ones."""
 COMPONENT_STEP: Final = 300
-"""Seconds per step of `latest_components`. It is fixed, since the unit of a count depends on it."""
+"""Seconds per step of `latest_components`. The step is fixed, because counts are reported per step."""
 MAX_CACHED_MODELS: Final = 32
 """The size of the model cache, which has one entry per metric and horizon."""
 LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
@@ -94,10 +96,11 @@ class AdvancedAnalyticsEngine:
         """Analyze the recording `analytics`. `node` names the node that made it, and appears in the results."""
         self.analytics = analytics
         self.control_groups = ControlGroups()
-        """The latest hour of results for requests that faults selected, and for the control group they left out."""
+        """The last hour of request outcomes, split into requests that got a fault and those that did not."""
         self._incident_detector = IncidentDetector(analytics, node)
         self._models: dict[tuple[str, int], CachedModel] = {}
-        self._usual_latency_cache = -1, math.nan  # The minute of the last computation, and the usual latency.
+        self._usual_latency_ms = math.nan
+        self._usual_latency_minute = -1  # The minute, counted from the epoch, in which it was last computed.
         self._pending_insights: list[Insight] = []
         self._due_insights: deque[Insight] = deque(maxlen=MAX_INSIGHTS)
         self.failures: dict[str, str] = {}
@@ -255,12 +258,13 @@ class AdvancedAnalyticsEngine:
         """Estimate the impact on `metrics` of a task whose faults were active from `start` to `end`.
 
         If the faults applied to only a random sample of the requests, that sample is compared with the remaining
-        requests (the control group). Otherwise the period is compared with equally long periods before and after it, of
-        at least ten minutes each. The step is five or ten seconds, unless only coarser data is still stored.
+        requests (the control group). Otherwise the time of the faults is compared with a baseline before and after it.
+        Each part of the baseline is as long as the faults lasted, but at least ten minutes. The step is five or ten
+        seconds, unless only coarser data is still stored.
 
-        Times with other faults are excluded from the comparison. These are the recorded faults plus `faults`, the
-        intervals of faults on other nodes. A metric is omitted if it has no readings in the baseline, or none during
-        the task's faults.
+        Times with other faults are excluded from the comparison. The other faults are those in the recording, plus the
+        intervals in `faults`, which come from other nodes. A metric is omitted if it has no readings in the baseline,
+        or none during the task's faults.
         """
         groups = self.control_groups.between(start, end)
         if groups is not None:
@@ -281,9 +285,11 @@ class AdvancedAnalyticsEngine:
         step = max(5 if end - start < MINUTE else 10, stored_step)
         baseline_seconds = max(_MIN_BASELINE_SECONDS, end - start, _MIN_BASELINE_STEPS * step)
         ring_size = next(ring.size for ring in RESOLUTIONS if ring.step == stored_step)
-        stored_before_start = stored_step * ring_size - (self.analytics.present - start)
-        max_lookback = max(baseline_seconds, min(_MAX_BASELINE_LOOKBACK_FACTOR * baseline_seconds, stored_before_start))
-        window_start = baseline_start(disturbances, start, baseline_seconds, max_lookback)
+        stored_seconds_before_start = stored_step * ring_size - (self.analytics.present - start)
+        max_lookback_seconds = max(
+            baseline_seconds, min(_MAX_BASELINE_LOOKBACK_FACTOR * baseline_seconds, stored_seconds_before_start)
+        )
+        window_start = baseline_start(disturbances, start, baseline_seconds, max_lookback_seconds)
         return ImpactWindow(window_start, end + baseline_seconds, step, disturbances)
 
     # ---- Health
@@ -370,15 +376,16 @@ class AdvancedAnalyticsEngine:
         Gauges are returned unchanged, because a disk that a fault has filled really is full.
 
         Raises:
-            UsageError: Faults affected more than a third of the readings, or the latest one. In the latter case it is
-                unknown how the metric will continue.
+            UsageError: Faults affected more than a third of the readings, or they affected the latest reading, from
+                which a forecast would have to continue.
         """
         if metric in GAUGES:
             return series
         disturbances = find_disturbances(self._fault_intervals(), math.inf, math.inf)
         masked = mask_disturbances(series, disturbances, math.inf, math.inf)
         affected = np.isfinite(series.values) & np.isnan(masked.values)
-        if affected[-1:].any() or 3 * affected.sum() > len(affected):
+        is_latest_affected = affected[-1:].any()
+        if is_latest_affected or 3 * affected.sum() > len(affected):
             raise UsageError(
                 f"cannot forecast {metric}: faults affected {affected.sum()} of {len(affected)} minutes; "
                 "at most a third may be affected, and not the latest minute",
@@ -421,15 +428,16 @@ class AdvancedAnalyticsEngine:
         """
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
-        if self._usual_latency_cache[0] != minute:
+        if self._usual_latency_minute != minute:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
             day = self.analytics.series("latency_p95", start, max(start, present - HEALTH_WINDOW_SECONDS), 5 * MINUTE)
             undisturbed = mask_disturbances(
                 day, find_disturbances(self._fault_intervals(), math.inf, math.inf), math.inf, math.inf
             ).values
             finite = undisturbed[np.isfinite(undisturbed)]
-            self._usual_latency_cache = minute, float(np.median(finite)) if len(finite) else math.nan
-        return self._usual_latency_cache[1]
+            self._usual_latency_ms = float(np.median(finite)) if len(finite) else math.nan
+            self._usual_latency_minute = minute
+        return self._usual_latency_ms
 
 
 def _validate_timestamp(at: float) -> float:

@@ -1,7 +1,7 @@
 """Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents.
 
-A detector emits a *signal* for each anomalous step. Consecutive signals of the same kind form an *incident*, which the
-API calls an anomaly.
+A *recording* (`ChaosAnalytics`) stores the history of all metrics. A detector emits a *signal* for each anomalous step
+of time. Consecutive signals of the same kind form an *incident*, which the API calls an anomaly.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MINUTE: Final = 60
 CASCADE_STEP_SECONDS: Final = 10
 HOUR: Final = 3600
 MAX_BACKLOG_SECONDS: Final = 2 * 86_400
-"""Minutes are stored for only this long, so older ones are skipped."""
+"""The recording keeps per-minute data for only this long, so older minutes cannot be analyzed."""
 REQUEST_EVENTS_METRIC: Final = "events.request"
 RESOURCE_LIMITS: Final = dict.fromkeys(EXHAUSTIBLE_RESOURCES, 100.0)
 """The limit of each resource that can run out."""
@@ -66,8 +66,9 @@ class IncidentDetector:
         """Analyze the steps that have completed since the last call, and return the incidents that changed."""
         changed: dict[str, Anomaly] = {}
         present = self._analytics.present
-        # The clock was set back.
-        if any(until > present + limits.MAX_EVENT_CLOCK_SKEW for until in self._analyzed_until_by_step.values()):
+        latest_plausible = present + limits.MAX_EVENT_CLOCK_SKEW
+        clock_was_set_back = any(until > latest_plausible for until in self._analyzed_until_by_step.values())
+        if clock_was_set_back:
             self._analyzed_until_by_step = {
                 step: math.floor(present / step) * step for step in self._analyzed_until_by_step
             }
@@ -93,7 +94,7 @@ class IncidentDetector:
 
     def _analyze_minutes(self) -> Iterable[Anomaly]:
         start, end = self._take_pending_range(MINUTE)
-        # Work in hours, because the cache of decompressed histograms holds an hour of minutes.
+        # Analyze one hour at a time, because the recording caches the decompressed histograms of only 60 minutes.
         while start < end:
             yield from self._analyze_hour(start, min(end, start + HOUR))
             start += HOUR
@@ -117,33 +118,36 @@ class IncidentDetector:
             time = start + index * MINUTE
             for metric, (update, service) in detectors.items():
                 yield from self._record_signal(update(time, float(values_by_metric[metric][index])), service)
-            for endpoint, (failed, requests) in request_counts.items():
+            for endpoint, (error_counts, requests) in request_counts.items():
                 yield from self._record_signal(
-                    self._error_detectors[endpoint].update(time, float(failed[index]), float(requests[index])), endpoint
+                    self._error_detectors[endpoint].update(time, float(error_counts[index]), float(requests[index])),
+                    endpoint,
                 )
             yield from self.incidents.advance(time)
 
     def _refresh_detectors(self) -> Mapping[str, tuple[Callable[[float, float], Signal | None], str]]:
         """Update the set of detectors that take one value per minute.
 
-        Return a mapping from each monitored metric to its detector's `update` method and its service name.
+        Return a mapping from each monitored metric to its detector's `update` method and its endpoint. The endpoint is
+        "" for a metric that covers all endpoints. Incidents report the endpoint as their service.
         """
-        types = [
+        event_type_metrics = [
             metric
             for metric in self._analytics.metrics()
             if metric.startswith("events.") and metric not in CLUSTER_EVENT_METRICS
         ]
-        services = {
+        endpoint_by_metric = {
             _with_endpoint("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest_endpoints()]
         }
         self._count_detectors = {
-            name: self._count_detectors.get(name) or CountDetector(name) for name in ["total_events", *types]
+            name: self._count_detectors.get(name) or CountDetector(name)
+            for name in ["total_events", *event_type_metrics]
         }
         self._latency_detectors = {
-            name: self._latency_detectors.get(name) or LatencyDetector(name) for name in services
+            name: self._latency_detectors.get(name) or LatencyDetector(name) for name in endpoint_by_metric
         }
         detectors = self._count_detectors | self._latency_detectors | self._resource_detectors
-        return {name: (detector.update, services.get(name, "")) for name, detector in detectors.items()}
+        return {name: (detector.update, endpoint_by_metric.get(name, "")) for name, detector in detectors.items()}
 
     def _request_counts(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
         """Return the failed and total requests per step, for all endpoints ("") and for each of the busiest."""
@@ -162,13 +166,13 @@ class IncidentDetector:
         if start >= end:
             return
         request_counts = {
-            name: pair for name, pair in self._request_counts(start, end, CASCADE_STEP_SECONDS).items() if name
+            name: counts for name, counts in self._request_counts(start, end, CASCADE_STEP_SECONDS).items() if name
         }
         for index in range(round((end - start) / CASCADE_STEP_SECONDS)):
             time = start + index * CASCADE_STEP_SECONDS
             error_ratios = {
-                endpoint: float(failed[index] / requests[index])
-                for endpoint, (failed, requests) in request_counts.items()
+                endpoint: float(error_counts[index] / requests[index])
+                for endpoint, (error_counts, requests) in request_counts.items()
                 if requests[index] > 0
             }
             yield from self._record_signal(self._cascade_detector.update(time, error_ratios), "")

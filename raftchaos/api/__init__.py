@@ -1,11 +1,12 @@
-"""The HTTP API that every peer serves: JSON requests, errors with hints, and a stream of events.
+"""The HTTP API that every peer (a running `raftchaos peer`) serves: JSON requests, errors with hints, and events.
 
 Any peer accepts any request. A write is forwarded to the leader. A read is served from the local copy of the replicated
-state, and its *envelope* gives the Raft index of that copy and says whether it may be stale.
+state. The response carries an *envelope*, which gives the Raft index of that copy and says whether the copy may be
+stale.
 
 A *route* binds a method and a path to a *handler* and to the *role* that a caller needs. The server and the OpenAPI
-document are both built from the one table of routes. A *view* is the form in which the API returns a piece of state;
-its types are defined in `raftchaos.model.api`.
+document are both built from the same table of routes. A *view* is the form in which the API returns a piece of state;
+the types of views are defined in `raftchaos.model.api`.
 
 - `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` describes it.

@@ -1,7 +1,8 @@
-"""The entry point of the analyst process, `python -m raftchaos.analytics.analyst`. Only a peer starts it.
+"""The entry point of the analyst process, `python -m raftchaos.analytics.analyst`.
 
-The *analyst* is the child process that records and analyzes metrics. It saves its recording and exits when the main
-process closes the socket or dies.
+The *analyst* is the child process that records and analyzes metrics. Only the main process of a *peer* (a running
+`raftchaos peer`) starts it. When the main process closes the socket or dies, the analyst saves its recorded metrics and
+exits.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ def main() -> int:
     parser.add_argument("--node", required=True)
     arguments = parser.parse_args()
     prepare()
-    # Import numpy only after lowering the priority: that takes seconds of CPU time, which an election may need.
+    # Import the loop, and with it numpy, only after lowering the priority. The import takes seconds of CPU time, which
+    # the main process may need for a Raft election.
     from raftchaos.analytics.analyst.loop import run
 
     return run(arguments.socket, arguments.data_dir, arguments.node)
@@ -42,8 +44,7 @@ def prepare() -> None:
 
 if __name__ == "__main__":
     # Skip Python's cleanup. When a peer dies, that cleanup would take tens of milliseconds of CPU time from other peers
-    # on the
-    # same host while they elect a leader.
+    # on the same host while they elect a leader.
     code = main()
     logging.shutdown()
     os._exit(code)

@@ -1,4 +1,7 @@
-"""The main loop of the analyst process: it handles messages, samples the host and sends a report every second."""
+"""The main loop of the *analyst*, the child process that records and analyzes metrics.
+
+The loop handles messages from the main process, samples the host's resource usage and sends a report every second.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ _READ_BYTES: Final = 65_536
 
 
 def run(socket_number: int, data_dir: Path, node: str) -> int:
-    """Serve the main process on this socket until it disconnects, save the recording, and return the exit code."""
+    """Serve the main process until it disconnects, then save the recorded metrics and return the exit code.
+
+    `socket_number` is the file descriptor of a socket that is connected to the main process.
+    """
     logs.set_up_child("analyst")
     clock = SystemClock()
     try:
@@ -54,7 +60,9 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
     last_tick = last_sample = clock.boot()
     with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
         while True:
-            if select.select([sock], [], [], max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot()))[0]:
+            seconds_until_tick = max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot())
+            readable, _, _ = select.select([sock], [], [], seconds_until_tick)
+            if readable:
                 data = sock.recv(_READ_BYTES)
                 if not data:
                     return

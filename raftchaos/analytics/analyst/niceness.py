@@ -1,9 +1,12 @@
-"""The CPU priority of the analyst process: low for background work, and normal while a query is pending.
+"""Sets the CPU priority of the *analyst*, the child process that records and analyzes metrics.
 
-Queries matter most when the host is busy. A session leader such as the analyst gets its share of the CPU from the
-niceness of its autogroup rather than its own (see sched(7)), so both are set. Any process may lower its autogroup's
-niceness again, but only a privileged process may lower its per-process niceness. An unprivileged analyst therefore
-applies `NICENESS` only to its autogroup.
+The priority is low for background work. It is normal while a query is pending, because queries matter most when the
+host is busy.
+
+The analyst runs in its own session, for which Linux creates a scheduling group called an *autogroup* (see sched(7)).
+The niceness of the autogroup decides the analyst's share of the CPU, so it is set in addition to the niceness of the
+process. Any process may restore the niceness of its autogroup, but only a privileged process may restore its own. An
+unprivileged analyst therefore applies `NICENESS` only to its autogroup.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ class TrafficUpdate(Record, frozen=True, tag=True):
 
     bucket: bytes
     from_load: bool = False
-    """Whether raftchaos generated the requests as load. Otherwise they went through the proxies."""
+    """True if raftchaos sent the requests itself as generated load; False if its proxies relayed them for clients."""
 
 
 class ClusterEvent(Record, frozen=True, tag=True):
@@ -45,21 +45,21 @@ class Query(Record, frozen=True, tag=True):
     query_id: int
     """The ID by which the reply refers to this query."""
     deadline: float
-    """The time on the boot clock at which the main process stops waiting for the reply."""
+    """The time at which the main process stops waiting for the reply, in seconds since the host booted."""
     operation: str
     fields: dict[str, Any]
     """The keyword arguments of the operation."""
 
 
 class QueryResult(Record, frozen=True, tag=True):
-    """The result of the query with this number, as JSON."""
+    """The result of the query with the ID `query_id`, as JSON."""
 
     query_id: int
     body: bytes
 
 
 class QueryFailure(Record, frozen=True, tag=True):
-    """The error that the query with this number raised."""
+    """The error that the query with the ID `query_id` raised."""
 
     query_id: int
     code: str

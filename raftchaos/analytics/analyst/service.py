@@ -1,7 +1,8 @@
 """The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries.
 
-The *analyst* is the child process in which a peer runs all of its statistics. This module has the analyst's logic, and
-`loop` connects it to the main process. An *insight* is a forecast for half an hour ahead.
+The *analyst* is the child process in which a raftchaos peer runs all of its statistics. This module has the analyst's
+logic, and the module `loop` connects it to the main process. The *recording* is the stored history of all metrics. An
+*insight* is a forecast for half an hour ahead. An *incident* is an anomaly from its start to its end.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ log = logging.getLogger("raftchaos.analytics")
 SAVE_INTERVAL_SECONDS: Final = 60.0
 FORECAST_INTERVAL_SECONDS: Final = 300.0
 CLOCK_JUMP_SECONDS: Final = 60.0
-"""The clock is checked at least once per second, so a difference larger than this means that it jumped."""
+"""The wall clock is read at least once per second, so a larger difference between two readings is a jump."""
 _MAX_REPORTED_ANOMALIES: Final = 20
 _FORECAST_ERROR_WINDOW: Final = 20
 """The reported forecast error is the median over this many of the newest insights."""
@@ -160,7 +161,7 @@ class AnalystService:
 
         Running expired queries would make all the queries behind them late as well.
         """
-        number = query.query_id
+        query_id = query.query_id
         operation = query.operation
         if self._clock.boot() > query.deadline:
             return None
@@ -168,12 +169,12 @@ class AnalystService:
             if operation not in self._query_handlers:
                 raise NotFound(f"found the query {operation!r:.40}, expected one of {', '.join(self._query_handlers)}")
             response = self._query_handlers[operation](**query.fields)
-            return QueryResult(number, msgspec.json.encode(response))
+            return QueryResult(query_id, msgspec.json.encode(response))
         except RaftchaosError as error:
-            return QueryFailure(number, error.spec.code, error.message, str(error.hint))
+            return QueryFailure(query_id, error.spec.code, error.message, str(error.hint))
         except Exception as error:  # A bug in one analysis must not stop the recording.
             log.exception("the query %r failed", operation)
-            return QueryFailure(number, "internal", f"{operation} failed: {error!r}")
+            return QueryFailure(query_id, "internal", f"{operation} failed: {error!r}")
 
     def _analyze(self, now: float) -> AnalystReport:
         anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
@@ -184,7 +185,8 @@ class AnalystService:
             self._components = self._engine.latest_components()
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
         insights = self._engine.insights()
-        errors = [insight.error_ratio for insight in insights if insight.error_ratio is not None]
+        # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
+        error_ratios = [insight.error_ratio for insight in insights if insight.error_ratio is not None]
         return AnalystReport(
             anomalies=tuple((*key, count) for key, count in sorted(self._anomaly_counts.items())),
             max_severity=self._engine.max_severity(),
@@ -196,8 +198,10 @@ class AnalystService:
             ),
             usual_latency_ms=self._engine.usual_latency(),
             predictions=self._predictions,
-            forecast_error=median(errors[:_FORECAST_ERROR_WINDOW] or [math.nan]),
-            forecast_coverage=sum(error <= 1 for error in errors) / len(errors) if errors else math.nan,
+            forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
+            forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
+            if error_ratios
+            else math.nan,
             due_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is not None},
             pending_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is None},
             components=self._components,
@@ -219,7 +223,8 @@ class AnalystService:
     def _count_new_anomalies(self, anomalies: list[Anomaly]) -> None:
         """Count each incident once, with the severity that it had when it first appeared.
 
-        Incidents from before this process started were counted by its predecessor.
+        Incidents that opened before this process started are skipped, because the previous analyst process counted
+        them.
         """
         already_counted = self._counted_ids
         self._counted_ids = {anomaly.id for anomaly in anomalies}

@@ -29,7 +29,8 @@ _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MK
 class AnalystProcess(ChildProcess):
     """Sends data and queries to the analyst process.
 
-    Only queries wait for the analyst. After a restart, the analyst loads the recording as of its last save.
+    Sending data never blocks; only queries wait for a reply. After a restart, the analyst continues from the metrics
+    that it last saved.
     """
 
     def __init__(self, data_dir: Path, node: str, clock: Clock) -> None:
@@ -63,20 +64,22 @@ class AnalystProcess(ChildProcess):
     def send(self, message: FromMain, *, start: bool = True) -> None:
         """Queue a message without waiting.
 
-        With `start=False`, a stopped analyst is not started. It receives the message when it starts for another reason.
+        With `start=False`, a stopped analyst is not started. The message then stays queued until the analyst starts for
+        another reason.
         """
         self._enqueue(encode_frame(message))
         if start:
             self._should_run.set()
 
     async def query(self, what: str, *, timeout: float = limits.ANALYST_QUERY_TIMEOUT, **fields: Any) -> bytes:
-        """Run a query and return its result as JSON (see `AnalystServices`).
+        """Run the operation named `what` with the arguments `fields`, and return its result as JSON.
 
-        The analyst gets only one query per caller at a time.
+        `AnalystServices` describes the operations. Each caller of the API can have only one query in the analyst at a
+        time; further queries of that caller wait.
 
         Raises:
             AnalystUnavailable: No reply arrived within `timeout` seconds.
-            TooLarge: The query exceeds the message size limit, for example with the data of many peers.
+            TooLarge: The query exceeds the message size limit, for example because it carries the data of many peers.
         """
         caller_lock = self._caller_locks.setdefault(caller_key(), asyncio.Lock())
         query = self._run_query(caller_lock, what, timeout, fields)
@@ -86,17 +89,17 @@ class AnalystProcess(ChildProcess):
         self, caller_lock: asyncio.Lock, operation: str, timeout: float, fields: dict[str, Any]
     ) -> bytes:
         self._last_query_number += 1
-        number = self._last_query_number
+        query_id = self._last_query_number
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        data = encode_frame(Query(number, self._clock.boot() + timeout, operation, fields))
-        if len(data) > limits.MAX_ANALYST_MESSAGE_BYTES:
+        frame = encode_frame(Query(query_id, self._clock.boot() + timeout, operation, fields))
+        if len(frame) > limits.MAX_ANALYST_MESSAGE_BYTES:
             raise TooLarge(
-                f"the query {operation!r} is too large ({len(data)} bytes)", hint="request a shorter time range"
+                f"the query {operation!r} is too large ({len(frame)} bytes)", hint="request a shorter time range"
             )
         try:
             async with asyncio.timeout(timeout), caller_lock:
-                self._pending_queries[number] = future
-                self._enqueue(data)
+                self._pending_queries[query_id] = future
+                self._enqueue(frame)
                 self._should_run.set()
                 self._update_priority()
                 return await future
@@ -105,7 +108,7 @@ class AnalystProcess(ChildProcess):
                 f"the analyst process did not respond to {operation!r} within {timeout:g} s"
             ) from None
         finally:
-            self._pending_queries.pop(number, None)
+            self._pending_queries.pop(query_id, None)
             self._update_priority()
 
     def _update_priority(self) -> None:
@@ -123,7 +126,7 @@ class AnalystProcess(ChildProcess):
 
     def _on_tick(self) -> None:
         if self._pending_queries:
-            self._update_priority()  # A newly started analyst lowers its own priority.
+            self._update_priority()  # A newly started analyst lowers its own priority, so raise it again.
 
     def _on_message(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):

@@ -1,13 +1,13 @@
 """Detects cascading failures from the order in which services degrade and from their lagged correlations.
 
-Each service reports a *degradation* at equal steps, such as its error ratio or the logarithm of its latency. Its
-*onset* is the first of two consecutive measured steps with a robust z-score (from the median and the median absolute
-deviation of its history) above 6.
+Each service reports a *degradation* at equal steps of time, such as its error ratio or the logarithm of its latency. A
+step is *degraded* if its robust z-score is above 6. The z-score is based on the median and the median absolute
+deviation of the service's history. The *onset* of a service is the first of two consecutive degraded steps.
 
 A degraded service is *linked* to its best-correlated *predecessor*, a service whose onset was at most 24 steps earlier.
-The Pearson correlation of their standardized series, at a lag close to the difference of the onsets, must be at least
-0.6. A chain of three or more services is a cascade, and is reported as a path with its lags. Correlation does not prove
-causation, so the order of the onsets is part of the evidence.
+A link requires a Pearson correlation of at least 0.6 between the two standardized series, at a lag close to the
+difference of the onsets. A chain of three or more services is a cascade, and is reported as a path with its lags.
+Correlation does not prove causation, so the order of the onsets is part of the evidence.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ CORRELATION_TOLERANCE: Final = 0.1
 CORRELATION_STEPS: Final = 60
 BASELINE_REFRESH_STEPS: Final = 6
 MAX_SERVICES: Final = 500
-"""Further services are ignored until a tracked one has been missing for all of `HISTORY_STEPS`."""
+"""At this limit, new services are ignored. A service is dropped after `HISTORY_STEPS` steps without a value."""
 _LAG_TOLERANCE_STEPS: Final = 2
 """Correlations are computed for the lags within this distance of the difference between two onsets."""
 _RECHECK_STEPS: Final = range(3, 13)
-"""The path is searched when an onset is detected, and again while an onset's age is in this range."""
+"""The search for a cascade runs at each new onset, and is repeated while the onset's age in steps is in this range."""
 
 
 @dataclass(slots=True)
@@ -49,7 +49,7 @@ class _Service:
     values: deque[float] = field(default_factory=lambda: deque(maxlen=HISTORY_STEPS))
     degraded_steps: int = 0
     degraded_since: int = 0
-    """The step at which the current run of degraded steps began."""
+    """The first of the current consecutive degraded steps."""
     normal_steps: int = 0
     missing_steps: int = 0
     onset: int | None = None
@@ -65,7 +65,10 @@ class _Link:
 
 
 class CascadeDetector:
-    """Monitors many services or nodes together, in steps of `step` seconds. Each needs 30 steps of history."""
+    """Monitors many services or nodes together, in steps of `step` seconds.
+
+    A service needs 30 steps of history before it can be part of a cascade.
+    """
 
     def __init__(self, metric: str, step: float = 10.0) -> None:
         self.metric = metric
@@ -109,11 +112,9 @@ class CascadeDetector:
         service.values.append(value)
         if math.isnan(value) or len(history) < MIN_HISTORY_STEPS:
             return False
-        if (
-            service.onset is None
-            and service.degraded_steps == 0
-            and (len(history) == MIN_HISTORY_STEPS or self._step_index % BASELINE_REFRESH_STEPS == 0)
-        ):
+        is_healthy = service.onset is None and service.degraded_steps == 0
+        is_refresh_due = len(history) == MIN_HISTORY_STEPS or self._step_index % BASELINE_REFRESH_STEPS == 0
+        if is_healthy and is_refresh_due:
             service.median = float(np.median(history))
             deviation = MAD_TO_SIGMA * float(np.median(np.abs(np.array(history) - service.median)))
             # The lower bounds keep a nearly constant history from turning every small change into an onset.

@@ -1,11 +1,14 @@
 """Detects spikes and unexpected quiet in event counts, with a seasonal negative binomial model.
 
-The expected count of a minute is the daily *profile* at its quarter hour times the *level* of the last two hours. A sum
-of k minutes with mean M has the variance M + α_k M². Each k has its own *dispersion* α_k, because adjacent minutes are
-correlated. A Poisson model (α = 0) assumes independent events, and would raise alarms all day on overdispersed counts.
+The daily *profile* holds the usual count for each quarter hour of the day. The *level* is the ratio of the observed
+counts to the profile over the last two hours. The expected count of a minute is the profile times the level.
 
-Before a count is learned, it is clipped (winsorized) at four standard deviations, so that a spike does not widen the
-baseline.
+A sum of k minutes with mean M has the variance M + α_k M². Each k has its own *dispersion* α_k, because adjacent
+minutes are correlated. A Poisson model (α = 0) assumes independent events, and would raise alarms all day on
+overdispersed counts.
+
+Before a count updates the model, it is clipped (winsorized) at four standard deviations, so that a spike does not widen
+the baseline.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ QUIET_P_VALUE: Final = 1e-5
 STILL_QUIET_P_VALUE: Final = 1e-3
 """A quiet period is still going on if the p-value of the latest minutes is below this."""
 _CURRENT_MINUTES: Final = 3
-"""The most recent minutes, which show whether the anomaly in a longer window is still going on."""
+"""The number of latest minutes that decide whether the anomaly in a longer window is still going on."""
 WARMUP_MINUTES: Final = 60
 MIN_SPIKE_EVENTS: Final = 10
 """Fewer events are never a spike, however rare they are."""
@@ -48,13 +51,14 @@ PROFILE_DAYS: Final = 7.0
 DISPERSION_MINUTES: Final = 1_440.0
 """The time constant of the dispersions."""
 MIN_OVERDISPERSION: Final = 1e-4
-"""If α times the mean is smaller, the Poisson distribution is used. The incomplete beta would lose precision."""
+"""Below this value of α × mean, the Poisson distribution is used, since the incomplete beta function loses precision.
+"""
 INTERPOLATION_VARIANCE_FACTOR: Final = 0.6
 """Interpolating between two bins of the profile typically leaves this fraction of one bin's variance."""
 DISPERSION_SAFETY_FACTOR: Final = 1.1
 """Estimated dispersions are multiplied by this, since real tails are heavier than the negative binomial's."""
 CLIP_DEVIATIONS: Final = 4.0
-"""Counts are clipped at this many standard deviations before they are learned."""
+"""Counts are clipped at this many standard deviations before they update the model."""
 _MAX_SQUARED_Z_SCORE: Final = 25
 """A window whose sum is more than five standard deviations from its mean does not update its dispersion."""
 _MIN_MEAN: Final = 1e-3
@@ -129,7 +133,7 @@ class CountDetector:
         return DISPERSION_SAFETY_FACTOR * max(0.0, extra_variance / squared_mean) if squared_mean > 0 else 0.0
 
     def _profile_variance(self, time: float) -> float:
-        """Return the relative variance of the profile at `time`, which averages 15 minutes of each observed day."""
+        """Return the relative variance of the profile at `time`, which is estimated from 15 minutes per day."""
         days = min(self._days_observed[int(time // _BIN_SECONDS) % PROFILE_BINS], PROFILE_DAYS)
         if self._minutes < DAY_MINUTES or not days:
             return 0.0
@@ -188,9 +192,10 @@ class CountDetector:
         current_deviation = count / mean - 1
         if relative_deviation > 0:
             return current_deviation >= relative_deviation / 2
-        return current_deviation <= relative_deviation / 2 and (
-            length <= _CURRENT_MINUTES or lower_tail(count, mean, self.dispersion(2)) < STILL_QUIET_P_VALUE
-        )
+        is_still_low = current_deviation <= relative_deviation / 2
+        if not is_still_low:
+            return False
+        return length <= _CURRENT_MINUTES or lower_tail(count, mean, self.dispersion(2)) < STILL_QUIET_P_VALUE
 
     def _signal(self, time: float, window: _CountWindow) -> Signal:
         is_spike = window.type is AnomalyType.EVENT_SPIKE
@@ -230,7 +235,7 @@ class CountDetector:
 
         self._minutes += 1
         if self._minutes == DAY_MINUTES:
-            # From now on the level is relative to the profile, so its history is no longer valid.
+            # From now on the level is relative to the profile, so the sums from the first day no longer apply.
             self._count_sum = self._profile_sum = 0.0
         decay = 1 - 1 / (LEVEL_MINUTES if self._minutes >= DAY_MINUTES else FIRST_DAY_LEVEL_MINUTES)
         self._count_sum = self._count_sum * decay + clipped

@@ -1,6 +1,7 @@
 """A general-purpose anomaly detector for any single metric. It works online and in bounded memory.
 
-A *surprise* is -log10 of a tail probability (see `tail_score`). Each reading gets one for each sense of "unusual":
+A *reading* is one value of the metric. A *surprise* is -log10 of a tail probability (see `tail_score`). Each reading
+gets three surprises, one for each way of being unusual:
 
 - *season*: the reading is far from the median for this time of day, or for this time of week if the weekly median has
   been more accurate. The last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large
@@ -78,8 +79,9 @@ class SeasonalResidual:
     def __init__(self) -> None:
         self._daily = SeasonalMedian(DAY, bins=96, bin_capacity=30)
         self._weekly = SeasonalMedian(WEEK, bins=168, bin_capacity=48, min_readings=24)
-        # The exponentially weighted absolute errors of the daily and the weekly median.
-        self._errors = [0.0, 0.0]
+        # The exponentially weighted absolute errors of the two medians.
+        self._daily_error = 0.0
+        self._weekly_error = 0.0
 
     def __call__(self, time: float, value: float) -> float:
         """Return the residual of a reading, and add the reading to the history."""
@@ -91,10 +93,9 @@ class SeasonalResidual:
             return 0.0
         if weekly_median is None:
             return value - daily_median
-        errors = self._errors
-        use_weekly = errors[1] < self.MAX_WEEKLY_ERROR_RATIO * errors[0]
-        errors[0] += abs(value - daily_median) - errors[0] / self.ERROR_DECAY_READINGS
-        errors[1] += abs(value - weekly_median) - errors[1] / self.ERROR_DECAY_READINGS
+        use_weekly = self._weekly_error < self.MAX_WEEKLY_ERROR_RATIO * self._daily_error
+        self._daily_error += abs(value - daily_median) - self._daily_error / self.ERROR_DECAY_READINGS
+        self._weekly_error += abs(value - weekly_median) - self._weekly_error / self.ERROR_DECAY_READINGS
         return value - (weekly_median if use_weekly else daily_median)
 
 
@@ -136,10 +137,11 @@ class NearestNeighborDistance:
         self._scratch_row = 0
 
     def __call__(self, value: float) -> list[float]:
-        """Add a value, and return the distance divided by √k for each k. It is 0 while the history is too short.
+        """Add a value, and return the distance divided by √k for each k, or 0 where the history is too short.
 
-        Each value is compared with the history only once. The squared distance between two subsequences is the squared
-        difference of their last values plus the terms that were computed for the preceding values.
+        Each value is compared with the history only once. The squared distance between two subsequences is a sum of k
+        squared differences. Only the difference of their last values is new; the other terms are reused from earlier
+        calls.
         """
         self._ensure_capacity()
         history = self._history
@@ -148,7 +150,8 @@ class NearestNeighborDistance:
         self._count += 1
         longest = self._longest
         squares = self._squared_differences(history[max(0, position - self._history_size) : position], value)
-        # This count is for length 1. Longer subsequences must not overlap the newest one.
+        # The number of earlier subsequences of length 1. Each greater length has one fewer, since a candidate must not
+        # overlap the newest subsequence.
         candidate_count = position - max(longest - 1, position - self._history_size)
         distances = []
         total = squares
@@ -160,7 +163,7 @@ class NearestNeighborDistance:
             terms = terms[stop - count : stop]
             total = terms if length == 1 else np.add(total[:count], terms, out=self._scratch[longest, :count])
             if length in self._lengths:
-                # This takes a third of the time of min().
+                # Looking up the minimum with argmin() is three times as fast as min().
                 distances.append(math.sqrt(total.item(total.argmin()) / length))
         return distances + [0.0] * (len(self._lengths) - len(distances))
 

@@ -19,7 +19,7 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (1, 5, 15)
 CURRENT_MINUTES: Final = 3
-"""The most recent minutes, which show whether the errors in a longer window are still going on."""
+"""The number of latest minutes that decide whether the errors in a longer window are still going on."""
 P_VALUE_THRESHOLD: Final = 1e-6
 """The p-value below which the error rate is higher than usual."""
 MIN_REPORTED_RATE: Final = 0.01
@@ -36,7 +36,7 @@ MIN_USUAL_RATE: Final = 1e-4
 _ANOMALOUS_MINUTE_WEIGHT: Final = 0.1
 """Anomalous minutes still affect the baseline a little, so that a permanent change eventually becomes usual."""
 _MAX_CHI_SQUARED_FACTOR: Final = 25
-"""A minute's χ² value is capped at this multiple of the design effect, which equals five standard deviations."""
+"""A minute's χ² value is capped at this multiple of the design effect. The cap equals five standard deviations."""
 
 
 def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
@@ -66,7 +66,8 @@ class _ErrorWindow(NamedTuple):
 class ErrorRateDetector:
     """Monitors the error rate minute by minute.
 
-    The comparison with the usual rate needs 30 minutes of history, and the one with the fixed limit needs none.
+    The comparison with the usual rate needs 30 minutes of history. The comparison with the fixed limit needs no
+    history.
     """
 
     def __init__(self, metric: str) -> None:
@@ -84,7 +85,7 @@ class ErrorRateDetector:
         if requests <= 0:
             return None
         self._recent.append((errors, requests))
-        # A few requests before a fault say nothing about the usual rate.
+        # During the warm-up there are too few requests to estimate the usual rate.
         usual_rate = self.usual_rate() if self._minutes >= WARMUP_MINUTES else MIN_USUAL_RATE
         windows = [self._test_window(minutes, usual_rate) for minutes in WINDOW_MINUTES if minutes <= len(self._recent)]
         significant = [window for window in windows if window.relative_p_value < 1]
@@ -110,8 +111,7 @@ class ErrorRateDetector:
         current_errors, current_requests = _sums(recent[-min(minutes, CURRENT_MINUTES) :])
         current_rate = current_errors / current_requests
 
-        # In both tests, the incident counts as over once the latest minutes show less than half of the window's
-        # increase.
+        # In both tests, the incident is over once the latest minutes show less than half of the window's increase.
         p_value = 1.0
         is_elevated = self._minutes >= WARMUP_MINUTES and rate >= MIN_REPORTED_RATE and rate > usual_rate
         if is_elevated and current_rate - usual_rate >= (rate - usual_rate) / 2:

@@ -1,12 +1,12 @@
 """Predicts resource exhaustion by extrapolating a significant upward trend to the resource's limit.
 
 Windows of the last 20, 120 and 720 minutes are each reduced to about 40 means. Their trend is the Theil-Sen estimator,
-the median of the slopes between all pairs of points (H. Theil 1950; P. Sen, JASA 63, 1968). It is significant if Sen's
-99.9% confidence interval lies above 0.
+the median of the slopes between all pairs of points (H. Theil 1950; P. Sen, JASA 63, 1968). The trend is significant if
+Sen's 99.9% confidence interval lies above 0. A *crossing* is the predicted moment at which it reaches the limit.
 
-A trend is never extrapolated further than its window is long. The latest values must also exceed all values of the last
-day before the window. A level that was reached before without harm, such as the peak of a heap's sawtooth, is not
-reported.
+A trend is extrapolated by at most the length of its window. The latest values must also be a new high: they must exceed
+all values from the last 24 hours that precede the window. A level that was reached before without harm, such as the
+peak of a heap's sawtooth, is therefore not reported.
 """
 
 from __future__ import annotations
@@ -131,32 +131,33 @@ class ExhaustionDetector:
     def _find_crossing(self) -> tuple[Crossing, int] | None:
         """Return the predicted crossing from the shortest window that has one, and that window's length in minutes."""
         values = self._buffer[max(0, self._count - DAY_MINUTES) : self._count]
-        for length in WINDOW_MINUTES:
-            if len(values) < length:
+        for window_minutes in WINDOW_MINUTES:
+            if len(values) < window_minutes:
                 break
-            window = values[-length:]
-            earlier_values = values[:-length]
-            recent = median(window[-5:].tolist())
-            early = median(window[:5].tolist())
-            # Skip the expensive fit unless twice the window's rise would reach the limit and the level is a new high.
-            if recent + 2 * max(0.0, recent - early) < self._limit or recent <= float(
-                earlier_values.max(initial=-math.inf)
-            ):
+            window = values[-window_minutes:]
+            earlier_values = values[:-window_minutes]
+            end_level = median(window[-5:].tolist())
+            start_level = median(window[:5].tolist())
+            rise = max(0.0, end_level - start_level)
+            # The fit is expensive. Skip it if even twice the rise would not reach the limit, or without a new high.
+            is_far_from_limit = end_level + 2 * rise < self._limit
+            if is_far_from_limit or end_level <= float(earlier_values.max(initial=-math.inf)):
                 continue
             crossing = trend_crossing(Series.regular(0.0, MINUTE, window), self._limit)
             if crossing is not None:
-                return crossing, length
+                return crossing, window_minutes
         return None
 
-    def _signal(self, time: float, usage: float, crossing: Crossing, length: int) -> Signal:
+    def _signal(self, time: float, usage: float, crossing: Crossing, window_minutes: int) -> Signal:
+        """Build the signal. `window_minutes` is 0 if the resource is already exhausted and no trend was fitted."""
         evidence: dict[str, float | str] = {
             "used": round(usage, 4),
             "limit": self._limit,
             "secondsLeft": round(crossing.seconds, 1),
             "secondsLeftAtLeast": round(crossing.earliest, 1),
             "secondsLeftAtMost": round(min(crossing.latest, 1e9), 1),
-            "minutes": length,
+            "minutes": window_minutes,
         }
-        horizon = max(length, 1) * MINUTE
-        severity = 0.5 + 0.5 * max(0.0, 1 - crossing.seconds / horizon) if length else 1.0
+        horizon = max(window_minutes, 1) * MINUTE
+        severity = 0.5 + 0.5 * max(0.0, 1 - crossing.seconds / horizon) if window_minutes else 1.0
         return Signal(AnomalyType.RESOURCE_EXHAUSTION, self.metric, time + MINUTE, severity, evidence)

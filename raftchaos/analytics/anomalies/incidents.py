@@ -20,7 +20,7 @@ from raftchaos.model.api.analytics import Anomaly, AnomalyType
 CLOSE_AFTER_SECONDS: Final = 300.0
 """An incident is closed after this long without a signal."""
 MAX_OPEN_INCIDENTS: Final = 1_000
-"""Beyond this limit, the incident that has been without a signal the longest is closed."""
+"""At this limit, a new incident closes the open incident whose last signal is the oldest."""
 MAX_CLOSED_INCIDENTS: Final = 1_000
 
 SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
@@ -52,10 +52,10 @@ SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
 
 
 class IncidentTracker:
-    """The open and recently closed incidents of a peer. Methods that change incidents return the changed ones.
+    """The open and recently closed incidents of one process. Each method that changes incidents returns them.
 
-    An incident is *expected* as long as a fault explains each of its signals. It is unexpected if it starts before the
-    fault or continues after it.
+    An incident is *expected* as long as an injected fault explains each of its signals. An incident that starts before
+    the fault or outlasts the fault is unexpected.
     """
 
     def __init__(self) -> None:

@@ -1,12 +1,14 @@
 """Detects latency that is higher than usual for the time of day.
 
-The detector works on logarithms, because latency grows by factors. A minute's *residual* is its log latency minus the
-seasonal median. That median covers the last 30 readings of this quarter hour of the day and of each adjacent one,
-except on the first day, when it covers the last hour. The means of the last 1, 3 and 10 residuals each get a
-*surprise*, -log10 of their tail probability (see `tail_score`). The largest surprise decides whether there is an alarm.
+The detector works on logarithms, because changes in latency are multiplicative. A minute's *residual* is its log
+latency minus the usual log latency. The usual value is the median for this quarter hour of the day and its two
+neighbors, with the last 30 readings of each. On the first day, it is the median of the last hour instead.
 
-Nothing is learned during an alarm, so a second incident is as surprising as the first. Once an alarm has lasted an
-hour, the detector starts to learn the new level as the normal one.
+The means of the last 1, 3 and 10 residuals each get a *surprise*, -log10 of their tail probability (see `tail_score`).
+The largest surprise decides whether there is an alarm.
+
+The baseline is not updated during an alarm, so a second incident is as surprising as the first. Once an alarm has
+lasted an hour, the detector starts to learn the new level as the normal one.
 """
 
 from __future__ import annotations
@@ -36,7 +38,10 @@ RELEARN_AFTER_MINUTES: Final = 60
 
 
 class LatencyDetector:
-    """Monitors one latency quantile, in milliseconds, minute by minute. It needs 160 minutes with requests."""
+    """Monitors one latency quantile, in milliseconds, minute by minute.
+
+    It can raise an alarm only after it has seen 160 minutes with requests.
+    """
 
     def __init__(self, metric: str) -> None:
         self.metric = metric
@@ -52,20 +57,20 @@ class LatencyDetector:
         if not (math.isfinite(latency) and latency > 0):
             return None
         log_latency = math.log(latency)
-        usual = self._usual_log_latency(time)
-        if usual is None:
+        usual_log_latency = self._usual_log_latency(time)
+        if usual_log_latency is None:
             self._remember(time, log_latency)
             return None
-        self._residuals.append(log_latency - usual)
+        self._residuals.append(log_latency - usual_log_latency)
         residuals = list(self._residuals)
         means = {
             length: math.fsum(residuals[-length:]) / length for length in WINDOW_MINUTES if length <= len(residuals)
         }
         surprises = {length: self._tails[length].score(mean) for length, mean in means.items()}
         worst_length = max(surprises, key=lambda length: surprises[length])
-        is_alarm = surprises[worst_length] >= SURPRISE_THRESHOLD and min(
-            means[worst_length], 2 * residuals[-1]
-        ) >= math.log(MIN_SLOWDOWN_FACTOR)
+        # The latest minute has to show only half of the minimum slowdown, so its residual is doubled.
+        log_slowdown = min(means[worst_length], 2 * residuals[-1])
+        is_alarm = surprises[worst_length] >= SURPRISE_THRESHOLD and log_slowdown >= math.log(MIN_SLOWDOWN_FACTOR)
         if self._alarm_minutes and not is_alarm:
             # The alarm has ended. Drop its residuals so that they are not learned.
             self._residuals = deque(residuals[-1:], maxlen=max(WINDOW_MINUTES))
@@ -79,7 +84,7 @@ class LatencyDetector:
             return None
         evidence: dict[str, float | str] = {
             "milliseconds": round(latency, 3),
-            "usualMilliseconds": round(math.exp(usual), 3),
+            "usualMilliseconds": round(math.exp(usual_log_latency), 3),
             "factor": round(math.exp(means[worst_length]), 3),
             "minutes": worst_length,
             "surprise": round(surprises[worst_length], 2),
@@ -89,9 +94,10 @@ class LatencyDetector:
         return Signal(AnomalyType.LATENCY, self.metric, time + MINUTE, severity, evidence, since=since)
 
     def _usual_log_latency(self, time: float) -> float | None:
-        usual = self._season.expected(time) if self._first_time is not None and time - self._first_time >= DAY else None
-        if usual is not None:
-            return usual
+        has_full_day = self._first_time is not None and time - self._first_time >= DAY
+        seasonal_median = self._season.expected(time) if has_full_day else None
+        if seasonal_median is not None:
+            return seasonal_median
         return median(self._recent) if len(self._recent) == INITIAL_BASELINE_MINUTES else None
 
     def _remember(self, time: float, log_latency: float) -> None:

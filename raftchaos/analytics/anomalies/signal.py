@@ -13,7 +13,7 @@ class Signal:
     """An anomaly that was observed at `time`, in seconds since the epoch. `since` is its estimated start.
 
     `severity` is the fraction of normal performance that was lost: 0 is normal, 0.5 is twice as bad as usual, and 1 is
-    a total loss.
+    a total loss. For a cascading failure, `affected` names the services in the order in which they degraded.
     """
 
     type: AnomalyType

@@ -21,7 +21,7 @@ MAX_SURPRISE = 10.0
 MIN_HISTORY_SIZE = 100
 """With a shorter history, every surprise is 0."""
 TAIL_FRACTION = 0.05
-"""The tail is fitted to this fraction of the history: its largest values."""
+"""The tail distribution is fitted to the largest values of the history. This is their fraction."""
 MIN_TAIL_SIZE = 10
 SHAPE_RANGE = (0.0, 0.5)
 """The range of the generalized Pareto shape: from the exponential to the point where the variance becomes infinite."""
@@ -82,15 +82,16 @@ class TailSurprise:
 def pareto_surprise(excesses: Floats, excess: float, tolerance: float, prior: int = 0) -> float:
     """Return `-log10 P(X >= excess)` under the generalized Pareto distribution fitted to `excesses`.
 
-    `excesses` has the shape (n,) and ascends from 0. Let a be their mean, and b their mean when each is weighted by the
-    fraction of larger ones. Then shape = 2 - a / (a - 2b) and scale = a (1 - shape). If all excesses are equal to
-    within `tolerance`, any larger value gets the maximum surprise.
+    `excesses` is an array of n values that ascend from 0. Let a be their mean. Let b be their weighted mean, where the
+    weight of an excess is the fraction of excesses that are larger. Then shape = 2 - a / (a - 2b) and scale = a (1 -
+    shape). If all excesses are equal to within `tolerance`, any larger value gets the maximum surprise.
     """
     count = len(excesses)
     mean = float(np.add.reduce(excesses)) / count
     if mean <= tolerance:
         return MAX_SURPRISE if excess > excesses[-1] + tolerance else 0.0
     weighted_mean = float(excesses.dot(np.arange(count - 1.0, -1.0, -1.0))) / (count * (count - 1))
+    # The L-scale (second L-moment) is a measure of spread.
     l_scale = mean - 2 * weighted_mean
     shape = 2 - mean / l_scale if l_scale > 1e-12 * mean else SHAPE_RANGE[0]
     shape = min(max(shape, SHAPE_RANGE[0]), SHAPE_RANGE[1]) * count / (count + prior)

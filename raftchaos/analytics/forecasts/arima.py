@@ -1,7 +1,8 @@
 """Selects, fits and applies a non-seasonal ARIMA model with statsmodels.
 
-The selection follows Hyndman & Khandakar 2008: KPSS tests decide how often to difference, and AICc chooses among
-models fitted by maximum likelihood. A short, fixed list of orders replaces their stepwise search.
+The selection follows Hyndman & Khandakar 2008. KPSS stationarity tests decide how many times to difference the series.
+The corrected Akaike information criterion (AICc) then chooses among models fitted by maximum likelihood. A short, fixed
+list of orders replaces the stepwise search of that paper.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _MAX_DIFFERENCES: Final = 2
 _KPSS_ALPHA: Final = 0.05
 _MIN_KPSS_READINGS: Final = 8  # fewer readings cannot reject stationarity at 5 %
 _READINGS_PER_PARAMETER: Final = 4  # a model with fewer readings per parameter is not tried
-_MAX_ITERATIONS: Final = 30  # an optimizer that needs more is on a flat ridge of the likelihood
+_MAX_ITERATIONS: Final = 30  # if the optimizer needs more, the likelihood is nearly flat
 _MAX_INVERSE_AR_ROOT: Final = 0.999  # closer to the unit circle, the likelihood is numerically unreliable
 _ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
 _SMALLEST_VARIATION: Final = 1e-150  # the square of anything smaller underflows
@@ -70,8 +71,8 @@ class Arima:
     def predict_from(self, values: Floats, origins: npt.NDArray[np.int_], horizon: int) -> Floats:
         """Return forecasts of shape (len(origins), horizon), where row i is based on `values[:origins[i]]` alone.
 
-        The states of a single pass of the Kalman filter are advanced together, since `get_prediction` would filter the
-        series again for every origin.
+        The Kalman filter runs only once, and its states at all origins are then advanced together. The alternative,
+        statsmodels' `get_prediction`, would filter the series again for every origin.
         """
         with _statsmodels_warnings_ignored():
             filtered = self._filter(values).filter_results
@@ -103,7 +104,10 @@ class Arima:
         return np.asarray(values[0] + self.mean * growth)
 
     def _filter(self, values: Floats) -> Any:
-        """Run the Kalman filter. Its diffuse prior assumes values that start near 0, in units of the innovations."""
+        """Run the Kalman filter on standardized values.
+
+        The filter's diffuse prior assumes that the values start near 0 and that the innovations have a variance of 1.
+        """
         from statsmodels.tsa.statespace.sarimax import SARIMAX
 
         standardized = (values - self._baseline(values, np.arange(len(values)))) / self._scale
@@ -143,7 +147,7 @@ def select_arima(values: Floats) -> Selection:
 
 
 def differences_needed(values: Floats) -> int:
-    """Return how often to difference, at most twice, until the KPSS test accepts a constant level at 5 %."""
+    """Return how many times (0 to 2) the series must be differenced until the KPSS test accepts it as stationary."""
     from statsmodels.tsa.stattools import kpss
 
     for d in range(_MAX_DIFFERENCES):
@@ -170,15 +174,15 @@ def fit_arima(values: Floats, order: Order) -> Arima:
     differenced = np.diff(values, order.d)
     center = float(differenced.mean()) if order.constant else 0.0
     if _is_constant(differenced, values):
-        exact = Order(0, order.d, 0, constant=True)
-        return Arima(exact, float(np.median(differenced)), np.zeros(0), np.zeros(0), sigma=0.0, aicc=-math.inf)
+        exact_order = Order(0, order.d, 0, constant=True)
+        return Arima(exact_order, float(np.median(differenced)), np.zeros(0), np.zeros(0), sigma=0.0, aicc=-math.inf)
 
-    unit = float(np.sqrt(np.mean((differenced - center) ** 2)))  # the optimizer expects parameters of about 1
+    scale = float(np.sqrt(np.mean((differenced - center) ** 2)))  # the optimizer expects parameters of about 1
     has_coefficients = order.p + order.q > 0
     has_intercept = order.constant and has_coefficients  # otherwise `center` is already the estimate
     with _statsmodels_warnings_ignored():
         model = SARIMAX(
-            (differenced - center) / unit,
+            (differenced - center) / scale,
             order=(order.p, 0, order.q),
             trend="c" if has_intercept else "n",
             concentrate_scale=True,
@@ -193,13 +197,13 @@ def fit_arima(values: Floats, order: Order) -> Arima:
 
     ar = -result.polynomial_ar[1:]
     if has_intercept and ar.sum() < 1:
-        center += unit * float(parameters[0]) / (1 - float(ar.sum()))
+        center += scale * float(parameters[0]) / (1 - float(ar.sum()))
     count = len(differenced)
-    log_likelihood = float(result.llf) - count * math.log(unit)
+    log_likelihood = float(result.llf) - count * math.log(scale)
     aicc = _aicc(log_likelihood, count, _parameter_count(order))
     if order.p and np.abs(np.roots(result.polynomial_ar)).max() > _MAX_INVERSE_AR_ROOT:
         aicc = math.inf  # never selected
-    return Arima(order, center, ar, result.polynomial_ma[1:], unit * math.sqrt(result.scale), aicc)
+    return Arima(order, center, ar, result.polynomial_ma[1:], scale * math.sqrt(result.scale), aicc)
 
 
 def _parameter_count(order: Order) -> int:
@@ -221,7 +225,7 @@ def _is_constant(differenced: Floats, values: Floats) -> bool:
 @contextlib.contextmanager
 def _statsmodels_warnings_ignored() -> Iterator[None]:
     """Hide warnings about starting values, early stops and p-values outside a table: all are expected here."""
-    # The first import switches these warnings on, so it has to come before the filter.
+    # Importing statsmodels for the first time enables these warnings, so import it before ignoring them.
     import statsmodels.tsa.statespace.sarimax  # noqa: F401
 
     with warnings.catch_warnings():

@@ -1,7 +1,9 @@
 """Calibrates prediction intervals with the errors of past forecasts (split conformal prediction).
 
-The intervals of an ARIMA model assume normal errors and ignore that its coefficients and the seasons are estimates, so
-on real series they are too narrow. A backtest measures by how much.
+The intervals of an ARIMA model are too narrow on real series. They assume normal errors, and they treat the estimated
+coefficients and seasons as exact. A *backtest* measures how much too narrow they are: it makes forecasts from past
+moments, the *origins*, and compares them with the actual values. A *score* is the absolute error of such a forecast
+divided by its predicted standard deviation.
 """
 
 from __future__ import annotations
@@ -21,9 +23,9 @@ MIN_SCORES: Final = 8  # fewer errors say too little to widen an interval
 _ORIGINS: Final = 40  # the number of past moments from which a forecast is made
 _TRAINING_SHARE: Final = 0.65
 _MIN_DEVIATION_SHARE: Final = 0.5
-"""The lower bound on a predicted standard deviation, as a fraction of the full model's.
+"""The lower bound on a predicted standard deviation, as a fraction of what the model of the whole series predicts.
 
-Without it, a constant training part would make every score infinite, and the intervals unbounded.
+Without this bound, constant training data would make every score infinite, and the intervals unbounded.
 """
 
 
@@ -49,30 +51,30 @@ def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int)
     adjusted = values
     if periods:
         training = split(values[:training_count], periods)
-        later = values[training_count:] - extend_seasons(training.seasonal, count - training_count)
-        adjusted = np.concatenate([training.adjusted, later])
+        adjusted_test_values = values[training_count:] - extend_seasons(training.seasonal, count - training_count)
+        adjusted = np.concatenate([training.adjusted, adjusted_test_values])
     try:
-        trained = fit_arima(adjusted[:training_count], arima.order)
+        trained_model = fit_arima(adjusted[:training_count], arima.order)
     except FitError:
-        trained = arima
+        trained_model = arima
 
     origins = np.unique(np.linspace(training_count, count - 1, _ORIGINS).astype(int))
     actual = np.concatenate([adjusted, np.full(horizon, np.nan)])[origins[:, None] + np.arange(horizon)]
-    errors = np.abs(actual - trained.predict_from(adjusted, origins, horizon))
-    _, trained_deviation = trained.predict(adjusted, horizon)
+    errors = np.abs(actual - trained_model.predict_from(adjusted, origins, horizon))
+    _, trained_deviation = trained_model.predict(adjusted, horizon)
     _, full_deviation = arima.predict(adjusted, horizon)
     scores = errors / np.maximum(trained_deviation, _MIN_DEVIATION_SHARE * full_deviation)
     return np.asarray(scores[np.isfinite(scores)])
 
 
 def interval_multiplier(scores: Floats, level: float) -> float:
-    """Return how many standard deviations an interval must reach to each side to cover `level` (0 to 1) of readings.
+    """Return the half-width, in standard deviations, of an interval that covers the fraction `level` of readings.
 
-    This is the quantile of the normal distribution or, if it is larger, the conformal quantile of the scores: the
-    ⌈(n + 1) × level⌉-th smallest of n (Lei et al. 2018).
+    This is the larger of the normal distribution's quantile and the conformal quantile. The conformal quantile is the
+    ⌈(n + 1) × level⌉-th smallest of the n scores (Lei et al. 2018).
     """
-    normal = NormalDist().inv_cdf(0.5 + level / 2)
+    normal_quantile = NormalDist().inv_cdf(0.5 + level / 2)
     if len(scores) < MIN_SCORES:
-        return normal
+        return normal_quantile
     rank = min(math.ceil((len(scores) + 1) * level), len(scores))
-    return max(normal, float(np.sort(scores)[rank - 1]))
+    return max(normal_quantile, float(np.sort(scores)[rank - 1]))

@@ -20,14 +20,21 @@ from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
-_MIN_CYCLES_FOR_OUTLIERS: Final = 3  # of two values at a phase, either could be the outlier
-_OUTLIER_WINDOW: Final = 5  # cycles: a change that has lasted for three of them is part of the season
-_OUTLIER_THRESHOLD: Final = 10.0  # median absolute deviations: five to six standard deviations of normal noise
-_EVALUATIONS_PER_PERIOD: Final = 10  # LOESS is interpolated in between, as in R, which makes STL linear in time
+_MIN_CYCLES_FOR_OUTLIERS: Final = 3  # with only two cycles, it is unclear which of two values is the outlier
+_OUTLIER_WINDOW: Final = 5  # in cycles; a change that has lasted for three cycles is part of the season
+# in median absolute deviations, or 5 to 6 standard deviations of normal noise
+_OUTLIER_THRESHOLD: Final = 10.0
+_EVALUATIONS_PER_PERIOD: Final = 10
+"""LOESS is evaluated this often per period and interpolated in between, as in R. STL then takes linear time."""
 _SEASON_RESOLUTION: Final = 96  # a long season is smoothed to this many points per cycle: quarter-hours of a day
-_SHARP_THRESHOLD: Final = 5.0  # standard errors: normal noise reaches this at one phase in two million
-_SHARP_CONSISTENCY: Final = 2.0  # times the variation between cycles; an event in a single cycle reaches only 1
-_MAX_EFFECTIVE_CYCLES: Final = 6  # about as many as the seasonal window of STL averages at the end of a series
+_SHARP_THRESHOLD: Final = 5.0
+"""A *sharp feature* of a season, such as a nightly job, must stand out by this many standard errors.
+
+Normal noise does so at only one phase in two million.
+"""
+_SHARP_CONSISTENCY: Final = 2.0
+"""A sharp feature must also exceed this multiple of the variation between cycles. A one-off event reaches only 1."""
+_MAX_EFFECTIVE_CYCLES: Final = 6  # roughly the number of cycles that STL averages at the end of a series
 _PERIOD_TOLERANCE: Final = 0.01  # rounding may change a period this much, so that 365 days are 12 months or 52 weeks
 _LOWESS_SHARE: Final = 0.3  # the fraction of a non-seasonal series that each local fit of its trend uses
 _LOWESS_EVALUATIONS: Final = 100  # LOWESS is interpolated between these points, which makes it linear in time
@@ -70,7 +77,9 @@ def readings_needed(period: int) -> int:
 
 
 def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int] | None:
-    """Convert periods to whole steps of `step` seconds. Without any, return None, so that `decompose` detects them.
+    """Convert periods from seconds to whole steps of `step` seconds.
+
+    Returns None if there are no periods, which tells `decompose` to detect them.
 
     Raises:
         UsageError: A period is not a positive, finite number, or is more than 1 % away from a whole number of steps.
@@ -111,7 +120,7 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
 
 
 def split(values: Floats, periods: Sequence[int]) -> Components:
-    """Decompose values of shape (n,) without gaps, which must hold `readings_needed` for every period.
+    """Decompose values of shape (n,) without gaps. n must be at least `readings_needed(period)` for every period.
 
     One period is handled by STL (Cleveland et al. 1990) and several by MSTL (Bandara, Hyndman & Bergmeir 2021), which
     applies STL to each in turn. Without a period, the trend is a LOWESS curve (Cleveland 1979). Outliers, such as an
@@ -166,8 +175,8 @@ def _check_periods(series: Series, periods: Sequence[int]) -> None:
             f"a period must be at least two steps long, which is {duration(2 * series.step)}",
             hint="use a longer period or a shorter step",
         )
-    present = np.flatnonzero(np.isfinite(series.values))
-    length = int(present[-1] - present[0]) + 1 if len(present) else 0
+    reading_indices = np.flatnonzero(np.isfinite(series.values))
+    length = int(reading_indices[-1] - reading_indices[0]) + 1 if len(reading_indices) else 0
     period = max(periods)
     if length < readings_needed(period):
         raise UsageError(
@@ -182,7 +191,8 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
     """Return the trend and the seasonal components for ascending periods. With one period, MSTL is STL."""
     from statsmodels.tsa.seasonal import MSTL
 
-    # All periods share this setting, so it must still resolve the shortest.
+    # The jump is the distance between two evaluations of LOESS. All periods share it, so it is at most half of the
+    # shortest period.
     jump = min(math.ceil(periods[-1] / _EVALUATIONS_PER_PERIOD), periods[0] // 2)
     options = {
         "seasonal_deg": 0,  # as in R: a line through the few values of one phase would fit their noise
@@ -201,8 +211,8 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
 def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
     """Replace values that are far from the median of their phase in the nearest cycles (a Hampel filter).
 
-    STL's own `robust` option is unreliable: a large outlier can distort its phase so much that the nearby values of
-    that phase get the weight 0, and STL then copies the outlier into the season.
+    STL's own `robust` option is unreliable. A large outlier can distort the estimate for its phase so much that the
+    normal values in nearby cycles get the weight 0. STL then copies the outlier into the season.
     """
     if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
         return values
@@ -229,22 +239,24 @@ def _lowess(values: Floats) -> Floats:
 def _smooth_season(season: Floats, remainder: Floats, period: int) -> Floats:
     """Average neighboring phases of a long season, except around its sharp features.
 
-    STL estimates every phase separately. With three days of minutes, each of the 1440 estimates would retain a third of
-    the noise, and a forecast would repeat it. But averaging would also flatten a nightly job. So the estimates are kept
-    wherever averaging would remove something that is far above the noise and similar in most cycles (hard
-    thresholding, as in Donoho & Johnstone 1994).
+    STL estimates every phase separately. Given three days of per-minute data, each of the 1440 estimates would retain a
+    third of the noise, and a forecast would repeat that noise. Averaging removes the noise, but would also flatten a
+    nightly job. The original estimates are therefore kept around features that are far above the noise and similar in
+    most cycles (hard thresholding, as in Donoho & Johnstone 1994).
     """
     margin = period // _SEASON_RESOLUTION // 2
     if margin == 0:
         return season
     smoothed = _moving_average(season, period, margin)
-    removed = np.abs(season - smoothed)
+    smoothing_change = np.abs(season - smoothed)
     cycles = min(len(season) / period, _MAX_EFFECTIVE_CYCLES)
     standard_error = float(np.std(remainder)) / math.sqrt(cycles - 1)
     variation = np.resize(np.nanmedian(by_cycle(np.abs(remainder), period), axis=0), len(season))
-    sharp = (removed > _SHARP_THRESHOLD * standard_error) & (removed > _SHARP_CONSISTENCY * variation)
-    near_sharp = _moving_average(sharp.astype(np.float64), period, margin) > 0
-    return np.where(near_sharp, season, smoothed)
+    is_sharp = (smoothing_change > _SHARP_THRESHOLD * standard_error) & (
+        smoothing_change > _SHARP_CONSISTENCY * variation
+    )
+    is_near_sharp = _moving_average(is_sharp.astype(np.float64), period, margin) > 0
+    return np.where(is_near_sharp, season, smoothed)
 
 
 def _moving_average(season: Floats, period: int, margin: int) -> Floats:

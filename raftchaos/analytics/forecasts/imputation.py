@@ -20,10 +20,14 @@ from raftchaos.errors import UsageError
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
 MAX_STEPS: Final = 600_000  # the longest resampled series: a year of minutes, which takes 1 GiB to analyze
 _MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe the interpolation
-_ALIGNMENT_MARGIN: Final = 0.01  # a step of whole seconds is preferred unless another fits the times this much better
+_ALIGNMENT_MARGIN: Final = 0.01
+"""A step of whole seconds is preferred unless the alignment of another step is higher by this much.
+
+The *alignment* says how well the times fit a grid, from 0 (not at all) to 1 (exactly); see `_mean_phase`.
+"""
 _MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about a third of a step or more
 _DAY: Final = 86_400
-_MAX_START_OFFSET: Final = 0.1  # steps: the grid starts at the first reading if it is off the grid by at most this
+_MAX_START_OFFSET: Final = 0.1  # in steps; if the first reading is this close to the grid, the grid starts there
 
 
 @dataclass(frozen=True, eq=False)
@@ -49,23 +53,23 @@ def resample(times: Sequence[float], values: Sequence[float], step: float | None
     Raises:
         UsageError: The grid would have more than `MAX_STEPS` steps.
     """
-    distinct, index = np.unique(np.asarray(times, dtype=np.float64), return_inverse=True)
-    if len(distinct) < 2:
+    distinct_times, distinct_time_index = np.unique(np.asarray(times, dtype=np.float64), return_inverse=True)
+    if len(distinct_times) < 2:
         return Series.regular(0.0, step or 1.0, values[:1])
-    interval = _sampling_interval(distinct)
+    interval = _sampling_interval(distinct_times)
     step = step or interval
     interval = min(interval, step)
-    start = _grid_start(distinct, interval)
-    positions = np.maximum(0, (distinct - start + interval / 2) // step)
+    start = _grid_start(distinct_times, interval)
+    positions = np.maximum(0, (distinct_times - start + interval / 2) // step)
     if positions[-1] >= MAX_STEPS:
         raise UsageError(
             f"the readings span more than {MAX_STEPS:,} steps", hint="use a longer step or a shorter time range"
         )
     numbers = np.asarray(values, dtype=np.float64)
-    present = np.isfinite(numbers)
-    slots = positions.astype(int)[index][present]
-    counts = np.bincount(slots)
-    sums = np.bincount(slots, weights=numbers[present])
+    is_present = np.isfinite(numbers)
+    step_indices = positions.astype(int)[distinct_time_index][is_present]
+    counts = np.bincount(step_indices)
+    sums = np.bincount(step_indices, weights=numbers[is_present])
     means = np.divide(sums, counts, out=np.full(len(counts), np.nan), where=counts > 0)
     return Series.regular(start, step, means)
 
@@ -77,22 +81,24 @@ def fill_gaps(series: Series) -> FilledSeries:
         UsageError: There are fewer than `MIN_READINGS` readings, more than a third of the steps between them are gaps,
             or a reading is too large to calculate with.
     """
-    present = np.flatnonzero(np.isfinite(series.values))
-    if len(present) < MIN_READINGS:
+    reading_indices = np.flatnonzero(np.isfinite(series.values))
+    if len(reading_indices) < MIN_READINGS:
         raise UsageError(
-            f"the series is too short: it has {reading_count(len(present))}, and at least {MIN_READINGS} are needed",
+            f"the series is too short: it has {reading_count(len(reading_indices))}, "
+            f"and at least {MIN_READINGS} are needed",
             hint="use a longer time range or a shorter step",
         )
-    if np.abs(series.values[present]).max() > MAX_MAGNITUDE:
+    if np.abs(series.values[reading_indices]).max() > MAX_MAGNITUDE:
         raise UsageError(f"the series has readings beyond ±{MAX_MAGNITUDE:g}, which are too large to analyze")
-    positions = np.arange(present[0], present[-1] + 1)
-    missing = len(positions) - len(present)
-    if missing > _MAX_MISSING_SHARE * len(positions):
+    positions = np.arange(reading_indices[0], reading_indices[-1] + 1)
+    missing_count = len(positions) - len(reading_indices)
+    if missing_count > _MAX_MISSING_SHARE * len(positions):
         raise UsageError(
-            f"{missing} of the {len(positions)} steps of the series have no reading, and at most a third may be empty",
+            f"{missing_count} of the {len(positions)} steps of the series have no reading, "
+            "and at most a third may be empty",
             hint="use a longer step, or a time range without long gaps",
         )
-    values = np.interp(positions, present, series.values[present])
+    values = np.interp(positions, reading_indices, series.values[reading_indices])
     return FilledSeries(Series(series.times[positions], values, series.step), ~np.isfinite(series.values[positions]))
 
 
@@ -101,34 +107,35 @@ def _sampling_interval(times: Floats) -> float:
 
     Gaps and periods with another sampling rate are ignored. The median of the remaining distances suits readings taken
     by a timer, even with extra readings in between. The mean distance suits monthly readings, and a clock that runs
-    slightly fast or slow. Whichever fits better is used. If neither fits, the nearest divisor of a day is used, which
-    lets a daily season be a whole number of steps.
+    slightly fast or slow. Whichever fits better is used. If neither fits, the result is the nearest number of seconds
+    that divides a day evenly, so that a daily season is a whole number of steps.
     """
     distances = np.diff(times)
-    usual = distances[np.round(distances / np.quantile(distances, 0.5, method="higher")) == 1]
-    median = float(np.median(usual))
-    nominal = float(round(median)) or median
-    mean = float(np.mean(usual))
-    nominal_alignment = abs(_mean_phase(times, nominal))
+    usual_distances = distances[np.round(distances / np.quantile(distances, 0.5, method="higher")) == 1]
+    median = float(np.median(usual_distances))
+    rounded_median = float(round(median)) or median
+    mean = float(np.mean(usual_distances))
+    median_alignment = abs(_mean_phase(times, rounded_median))
     mean_alignment = abs(_mean_phase(times, mean))
-    if max(nominal_alignment, mean_alignment) < _MIN_ALIGNMENT and 1 <= median <= _DAY:
+    if max(median_alignment, mean_alignment) < _MIN_ALIGNMENT and 1 <= median <= _DAY:
         divisors = np.flatnonzero(_DAY % np.arange(1, _DAY + 1) == 0) + 1
         return float(divisors[np.argmin(np.abs(np.log(divisors / median)))])
-    if mean_alignment > nominal_alignment + _ALIGNMENT_MARGIN:
+    if mean_alignment > median_alignment + _ALIGNMENT_MARGIN:
         return mean
-    return nominal
+    return rounded_median
 
 
 def _mean_phase(times: Floats, interval: float) -> complex:
-    """Return the circular mean of the times within an interval, relative to the first (Mardia & Jupp 2000).
+    """Return the circular mean of the times modulo `interval`, measured from the first time (Mardia & Jupp 2000).
 
-    Its angle is their typical phase. Its length is 1 if they lie exactly on a grid, and near 0 if they ignore it.
+    The angle of the result is the typical phase of the times. Its magnitude is 1 if the times lie exactly on a grid
+    with this interval, and near 0 if they are unrelated to such a grid.
     """
     return complex(np.mean(np.exp(2j * np.pi * (times - times[0]) / interval)))
 
 
 def _grid_start(times: Floats, interval: float) -> float:
-    """Return the point nearest to the first time on the grid that most of the times follow."""
+    """Find the grid that most of the times follow, and return its point that is nearest to the first time."""
     center = np.angle(_mean_phase(times, interval)) / (2 * np.pi)
     phases = (times - times[0]) / interval
     offset = float(np.median(phases - np.round(phases - center)))

@@ -1,7 +1,10 @@
 """The forecasting model: a seasonal decomposition, plus ARIMA for the seasonally adjusted series.
 
-With one period this computes what statsmodels' `STLForecast` does. That class is not used because it supports neither
-several periods nor new readings without a new fit.
+A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast. A *score* is the
+error of a past forecast in predicted standard deviations; the scores calibrate the prediction intervals.
+
+With one period, the result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
+one period, and has to be fitted again for every new reading.
 """
 
 from __future__ import annotations
@@ -27,8 +30,8 @@ _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a 
 _SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)  # exponential smoothing with drift suits most series
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
 _SIMULATED_PATHS: Final = 2_000  # estimates a probability to about ±1 %
-_SIMULATION_LEVEL: Final = 0.8  # simulated errors are widened as much as the interval of this level
-_EXACT_SCORE: Final = 1e-3  # a forecast with a smaller score was exactly right
+_SIMULATION_LEVEL: Final = 0.8  # simulated errors are widened by the same factor as the 80 % interval
+_EXACT_SCORE: Final = 1e-3  # a forecast with a smaller score counts as exactly right
 
 
 class Crossing(NamedTuple):
@@ -47,7 +50,7 @@ class Prediction:
     """The start of each step, in seconds since the epoch."""
     step: float
     location: Floats
-    """The mean on the scale of the model, which is that of logarithms if `log_scale` is set."""
+    """The predicted mean. It is a logarithm if `log_scale` is set."""
     deviation: Floats
     """The standard deviation on the same scale, before calibration."""
     log_scale: bool
@@ -76,16 +79,16 @@ class Prediction:
         innovations = np.random.default_rng(0).standard_normal((_SIMULATED_PATHS, len(self.times)))
         errors = lfilter(self.impulse_response, [1.0], innovations, axis=1)
         errors *= self.deviation / np.sqrt(np.cumsum(self.impulse_response**2))
-        uncalibrated = interval_multiplier(np.zeros(0), _SIMULATION_LEVEL)
-        errors *= interval_multiplier(self.scores, _SIMULATION_LEVEL) / uncalibrated
+        uncalibrated_multiplier = interval_multiplier(np.zeros(0), _SIMULATION_LEVEL)
+        errors *= interval_multiplier(self.scores, _SIMULATION_LEVEL) / uncalibrated_multiplier
         if len(self.scores):
             errors[: int(_SIMULATED_PATHS * np.mean(self.scores < _EXACT_SCORE))] = 0
-        above = self._in_original_unit(self.location + errors) > limit
-        crosses = above.any(axis=1)
-        if not crosses.any():
+        is_above_limit = self._in_original_unit(self.location + errors) > limit
+        path_crosses = is_above_limit.any(axis=1)
+        if not path_crosses.any():
             return Crossing(0.0, None)
-        first_steps = np.sort(above[crosses].argmax(axis=1))
-        return Crossing(float(crosses.mean()), float(self.times[first_steps[(len(first_steps) - 1) // 2]]))
+        first_steps = np.sort(is_above_limit[path_crosses].argmax(axis=1))
+        return Crossing(float(path_crosses.mean()), float(self.times[first_steps[(len(first_steps) - 1) // 2]]))
 
     def _in_original_unit(self, values: Floats) -> Floats:
         if self.log_scale:
@@ -172,8 +175,8 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
 
 def _recent(series: Series) -> Series:
     """Return the `MAX_HISTORY` steps that end with the last reading."""
-    present = np.flatnonzero(np.isfinite(series.values))
-    end = int(present[-1]) + 1 if len(present) else 0
+    reading_indices = np.flatnonzero(np.isfinite(series.values))
+    end = int(reading_indices[-1]) + 1 if len(reading_indices) else 0
     window = slice(max(0, end - MAX_HISTORY), end)
     return Series(series.times[window], series.values[window], series.step)
 
@@ -187,28 +190,29 @@ def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
 
 
 def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
-    """Return the seasonal components of those candidate periods that are worth removing.
+    """Return the seasonal components of those candidate periods that are worth modeling.
 
-    A season is kept if it is strong or has a recurring jump. The second test is needed because strength is a share of
-    the variance, to which a short event adds little, however clearly it recurs.
+    A season is kept if it is strong or has a recurring jump. Strength is a share of the variance, and a short event
+    adds little variance even if it recurs in every cycle. The test for jumps finds such events.
     """
     periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
     if not periods:
         return {}
     components = split(values, sorted(periods))
-    strong = [
+    strong_periods = [
         period
         for period in components.seasonal
         if components.strength(period) >= _MIN_SEASONAL_STRENGTH or has_recurring_jump(values, period)
     ]
-    if len(strong) == len(periods):
+    if len(strong_periods) == len(periods):
         return components.seasonal
-    return _seasons(values, strong)
+    return _seasons(values, strong_periods)
 
 
 def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:
     """Compare the AICc of one model on both scales, with the Jacobian of the logarithm (Box & Cox 1964)."""
-    # The likelihood covers neither old readings nor the first, which differencing uses up.
+    # Sum over the same readings as the likelihood: the last `MAX_READINGS`, without the first, which is lost in
+    # differencing.
     jacobian = 2 * float(logarithms[-MAX_READINGS:][_SCALE_TEST_ORDER.d :].sum())
     try:
         return fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc

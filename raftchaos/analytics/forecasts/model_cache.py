@@ -1,7 +1,8 @@
-"""Reuses a fitted model while its metric grows, since applying a model is far cheaper than fitting one.
+"""Reuses a fitted model as new readings arrive, since applying a model is far cheaper than fitting one.
 
-A *score* is the error of an earlier forecast in predicted standard deviations. A model has *drifted* if its recent
-scores are significantly larger than those of its backtest.
+A *score* is the error of an earlier forecast in predicted standard deviations. The first scores come from the
+*backtest*, which tries the model on past data when it is fitted. A model has *drifted* if its recent scores are
+significantly larger than those of its backtest.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raftchaos.analytics.forecasts.model import ForecastModel, Prediction, fit_m
 from raftchaos.analytics.series import Floats, Series
 
 _MAX_SCORES: Final = 1_000  # about as many as a backtest yields, so live and backtest scores weigh the same
-_MAX_PENDING: Final = 64  # forecasts that wait for their readings; bounds the memory
+_MAX_PENDING: Final = 64  # the most forecasts that are kept until they can be scored; bounds the memory
 _DRIFT_WINDOW: Final = 20  # recent forecasts that the drift test looks at
 _DRIFT_ALPHA: Final = 1e-4  # strict, because the test is repeated at every update
 _REFIT_GROWTH: Final = 1.5  # a series that has grown by this factor may support a better model
@@ -38,12 +39,12 @@ class _PendingForecast:
 
 
 class CachedModel:
-    """The model of one metric for one horizon.
+    """The model of one metric for one horizon (the number of steps to forecast).
 
-    Pass the latest window of the metric to `update`. Readings that have left the window are remembered, so a daily
-    season can be detected although a peer stores only two days of minutes. The model is fitted again when the series
-    has grown or the errors have become too large. Between fits, the errors of the model's forecasts calibrate its
-    prediction intervals.
+    Pass the latest window of the metric to `update`. Readings that have left the window are remembered. A daily season
+    can therefore be detected, although only two days of per-minute data are stored elsewhere. The model is fitted again
+    when the series has grown or the errors have become too large. Between fits, the errors of the model's forecasts
+    calibrate its prediction intervals.
     """
 
     def __init__(self, horizon: int, periods: Sequence[int] | None = None) -> None:
@@ -90,19 +91,19 @@ class CachedModel:
         return model
 
     def _can_reuse(self, model: ForecastModel, series: Series) -> bool:
-        present = np.flatnonzero(np.isfinite(series.values))
+        reading_indices = np.flatnonzero(np.isfinite(series.values))
         history = model.history.series
-        if not len(present) or series.step != history.step:
+        if not len(reading_indices) or series.step != history.step:
             return False
-        if abs(series.times[present[0]] - history.times[0]) > _ALIGNMENT_TOLERANCE * history.step:
+        if abs(series.times[reading_indices[0]] - history.times[0]) > _ALIGNMENT_TOLERANCE * history.step:
             return False
-        length = present[-1] - present[0] + 1
+        length = reading_indices[-1] - reading_indices[0] + 1
         max_length = min(_REFIT_GROWTH * self._fitted_length, self._fitted_length + _REFIT_STEPS)
         if not self._fitted_length <= length <= max_length:
             return False
-        if model.log_scale and series.values[present].min() <= 0:
+        if model.log_scale and series.values[reading_indices].min() <= 0:
             return False
-        if model.arima.sigma == 0:  # such a model rules out any change, and is cheap to fit
+        if model.arima.sigma == 0:  # a model without noise predicts no change at all, and is cheap to refit
             return False
         return not self._has_drifted(model)
 
@@ -115,15 +116,17 @@ class CachedModel:
         self._pending.clear()
         for forecast in forecasts:
             positions = np.round((forecast.times - series.times[0]) / series.step).astype(int)
-            future = positions >= len(series)
-            due = (positions >= 0) & ~future & (forecast.deviation > 0)
-            scores = np.abs(values[positions[due]] - forecast.location[due]) / forecast.deviation[due]
+            is_future = positions >= len(series)
+            is_due = (positions >= 0) & ~is_future & (forecast.deviation > 0)
+            scores = np.abs(values[positions[is_due]] - forecast.location[is_due]) / forecast.deviation[is_due]
             scores = scores[np.isfinite(scores)]
             self._scores.extend(scores)
             self._drift_scores.extend(scores[:1])  # the errors within one forecast are not independent
-            if future.any():
+            if is_future.any():
                 self._pending.append(
-                    _PendingForecast(forecast.times[future], forecast.location[future], forecast.deviation[future])
+                    _PendingForecast(
+                        forecast.times[is_future], forecast.location[is_future], forecast.deviation[is_future]
+                    )
                 )
 
     def _has_drifted(self, model: ForecastModel) -> bool:
@@ -139,11 +142,11 @@ class CachedModel:
 
 def _prepend_history(history: Series, window: Series) -> Series:
     """Return `window` preceded by the older part of `history`, or alone if the two do not connect."""
-    present = np.flatnonzero(np.isfinite(window.values))
-    if not len(present) or window.step != history.step:
+    reading_indices = np.flatnonzero(np.isfinite(window.values))
+    if not len(reading_indices) or window.step != history.step:
         return window
-    offset = float(window.times[present[0]] - history.times[0]) / history.step
+    offset = float(window.times[reading_indices[0]] - history.times[0]) / history.step
     if not 0 < offset <= len(history) or abs(offset - round(offset)) > _ALIGNMENT_TOLERANCE:
         return window
-    values = np.concatenate([history.values[: round(offset)], window.values[present[0] :]])
+    values = np.concatenate([history.values[: round(offset)], window.values[reading_indices[0] :]])
     return Series.regular(float(history.times[0]), history.step, values)

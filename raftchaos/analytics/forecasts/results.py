@@ -1,4 +1,7 @@
-"""Converts predictions and decompositions into the types of the API."""
+"""Converts predictions and decompositions into the types of the API.
+
+An *insight* is the last step of a forecast, together with a recommendation.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint
 
 UNBOUNDED: Final = (-math.inf, math.inf)
 _MAX_ERROR_RATIO: Final = 1e9  # stands for infinity, which JSON cannot express
-_ROUNDING_ERROR: Final = 1e-12  # must not count as a miss when an interval has no width
+_ROUNDING_ERROR: Final = 1e-12  # an error this small counts as 0, even if the interval has no width
 
 
 def to_forecast(
@@ -96,7 +99,10 @@ def to_insight(
 
 
 def with_outcome(insight: Insight, actual: float) -> Insight:
-    """Return the insight with the actual value and the error ratio, which is above 1 outside the 95 % interval."""
+    """Return the insight with the actual value and the error ratio.
+
+    The error ratio is above 1 if the actual value lies outside the predicted 95 % interval.
+    """
     error = abs(actual - insight.predicted)
     margin = insight.high - insight.predicted if actual > insight.predicted else insight.predicted - insight.low
     if math.isclose(actual, insight.predicted, abs_tol=_ROUNDING_ERROR):

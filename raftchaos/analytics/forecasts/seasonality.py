@@ -1,7 +1,9 @@
 """Detects the periods of a series, which seasonal decomposition (STL) needs as input.
 
-Candidates come from the calendar or from the periodogram, and each must pass a significance test: an F test for a
-smooth curve or, for the calendar only, a binomial test for a short event such as a nightly job.
+A pattern repeats every *period* steps. Each repetition is a *cycle*, and a position within the cycle is a *phase*.
+
+Candidate periods come from the calendar (hour, day, week) or from the periodogram. Each must pass a significance test.
+An F test finds a smooth curve. For calendar periods, a binomial test also finds a short event such as a nightly job.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import numpy as np
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 
-MAX_KNOTS: Final = 48  # the test describes a cycle by at most this many points: half-hours of a day
+MAX_KNOTS: Final = 48  # the F test describes a cycle by at most this many points: half-hours of a day
 
 _CALENDAR_SECONDS: Final = (3_600.0, 86_400.0, 604_800.0)  # hour, day, week
 _ALPHA: Final = 1e-3  # strict, because several candidates are tested
@@ -23,17 +25,18 @@ _MIN_OTHER_CYCLES: Final = 3  # a period that the calendar does not suggest need
 _MIN_READINGS: Final = 12  # fewer give the tests no power
 _MAX_PEAKS: Final = 3  # the number of the periodogram's peaks that are tested
 _MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
-_JUMP_THRESHOLD: Final = 4.0  # standard deviations of the changes between neighbors, which noise rarely reaches
-_MIN_JUMP_SHARE: Final = 0.75  # a job may skip a cycle, but if it skips every other one, its period is longer
+_JUMP_THRESHOLD: Final = 4.0  # in standard deviations of the step-to-step changes; noise rarely reaches this
+# the fraction of cycles that must jump; a job that skips more has a longer period
+_MIN_JUMP_SHARE: Final = 0.75
 _ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
 
 
 def find_periods(series: Series) -> tuple[int, ...]:
     """Return the periods of a series in steps, shortest first. The series may have gaps; the result may be empty.
 
-    Hour, day and week are tested first, each on what the shorter ones leave unexplained. A calendar period is skipped
-    if whole steps drift away from it by half a step or more over the series. The peaks of the periodogram are tested
-    only if no calendar period is significant.
+    Hour, day and week are tested first, each after removing the shorter seasons that were found. A calendar period is
+    rounded to whole steps, and is skipped if the rounding error adds up to half a step or more over the series. The
+    peaks of the periodogram are tested only if no calendar period is significant.
     """
     residuals = detrended(series.values)
     periods: list[int] = []
@@ -54,9 +57,11 @@ def find_periods(series: Series) -> tuple[int, ...]:
 def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> bool:
     """Test whether the values jump at the same phase of most cycles, as they do when a scheduled job starts.
 
-    Such an event can be too short for the `MAX_KNOTS` points of the F test; for periods of at most `MAX_KNOTS` steps,
-    the F test suffices and this function returns False. If jumps came at random times, their number at one phase would
-    be binomial. The probability that any phase collects as many as the best one is bounded by the sum over the phases
+    Such an event can be too short for the `MAX_KNOTS` points of the F test. For periods of at most `MAX_KNOTS` steps,
+    the F test suffices and this function returns False.
+
+    If jumps came at random times, the number of jumps at one phase would be binomial. The p-value is the probability
+    that some phase gets as many jumps as the highest observed count. It is bounded by the sum over all phases
     (Bonferroni).
 
     Args:
@@ -67,20 +72,20 @@ def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> 
     from scipy.stats import binom
 
     changes = np.diff(values, prepend=np.nan)
-    present = np.isfinite(changes)
-    if period <= MAX_KNOTS or present.sum() < _MIN_CALENDAR_CYCLES * period:
+    is_present = np.isfinite(changes)
+    if period <= MAX_KNOTS or is_present.sum() < _MIN_CALENDAR_CYCLES * period:
         return False
     threshold = _JUMP_THRESHOLD * float(np.nanstd(changes))
     if threshold <= _ROUNDING_ERROR * float(np.nanmax(np.abs(values))):
         return False
-    trials = np.nansum(by_cycle(present.astype(np.float64), period), axis=0)
+    cycles_per_phase = np.nansum(by_cycle(is_present.astype(np.float64), period), axis=0)
     directions = (changes > threshold, changes < -threshold)
     for is_jump in directions:
-        jumps = np.where(present, is_jump, np.nan)
+        jumps = np.where(is_present, is_jump, np.nan)
         counts = np.nansum(by_cycle(jumps, period), axis=0)
-        best_count = np.max(counts, where=counts >= _MIN_JUMP_SHARE * trials, initial=0)
+        best_count = np.max(counts, where=counts >= _MIN_JUMP_SHARE * cycles_per_phase, initial=0)
         rates = seasonal_means(jumps, shorter_period)[:period]
-        if len(directions) * np.sum(binom.sf(best_count - 1, trials, rates)) < _ALPHA:
+        if len(directions) * np.sum(binom.sf(best_count - 1, cycles_per_phase, rates)) < _ALPHA:
             return True
     return False
 
@@ -94,48 +99,52 @@ def by_cycle(values: Floats, period: int) -> Floats:
 def seasonal_means(values: Floats, period: int) -> Floats:
     """Return, for each value, the mean of all values at the same phase of the cycle, or 0 if these are all NaN."""
     phase = np.arange(len(values)) % period
-    present = np.isfinite(values)
-    counts = np.bincount(phase[present], minlength=period)
-    sums = np.bincount(phase[present], weights=values[present], minlength=period)
+    is_present = np.isfinite(values)
+    counts = np.bincount(phase[is_present], minlength=period)
+    sums = np.bincount(phase[is_present], weights=values[is_present], minlength=period)
     return np.divide(sums, counts, out=np.zeros(period), where=counts > 0)[phase]
 
 
 def detrended(values: Floats) -> Floats:
     """Return the values minus their least-squares line. NaN stays NaN; fewer than three readings stay as they are."""
-    present = np.isfinite(values)
-    if present.sum() < 3:
+    is_present = np.isfinite(values)
+    if is_present.sum() < 3:
         return values
     positions = np.arange(len(values), dtype=np.float64)
-    slope, intercept = np.polyfit(positions[present], values[present], 1)
+    slope, intercept = np.polyfit(positions[is_present], values[is_present], 1)
     return np.asarray(values - slope * positions - intercept)
 
 
 def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
-    """Return the period of the highest significant peak, or its longest significant multiple, or nothing.
+    """Return a tuple with the period of the periodogram's highest significant peak, or an empty tuple.
 
-    The series is prewhitened, since drift alone causes peaks at low frequencies. The n/2 ordinates of white noise are
-    exponentially distributed, so the largest exceeds mean × ln(n / 2α) with probability α (Fisher 1929). The mean is
-    estimated from the median, which peaks do not raise.
+    If multiples of that period are significant too, the longest of them is returned instead.
+
+    The series is prewhitened, since drift alone causes peaks at low frequencies. For white noise, the n/2 values of the
+    periodogram are exponentially distributed, so the largest exceeds mean × ln(n / 2α) with probability α (Fisher
+    1929). The mean is estimated from the median, which peaks do not affect.
     """
     count = len(residuals)
-    present = np.flatnonzero(np.isfinite(residuals))
-    if len(present) < _MIN_READINGS or np.ptp(residuals[present]) == 0:
+    reading_indices = np.flatnonzero(np.isfinite(residuals))
+    if len(reading_indices) < _MIN_READINGS or np.ptp(residuals[reading_indices]) == 0:
         return ()
-    # Zeros in the gaps would be jumps, which prewhitening amplifies until they hide the peaks.
-    values = np.interp(np.arange(count), present, residuals[present])
+    # Interpolate the gaps. Zeros would look like jumps, which prewhitening amplifies until they hide the peaks.
+    values = np.interp(np.arange(count), reading_indices, residuals[reading_indices])
     prewhitened = values[1:] - estimate_autocorrelation(residuals).rho * values[:-1]
     power = np.abs(np.fft.rfft(prewhitened)) ** 2
     threshold = float(np.median(power)) / np.log(2) * np.log(count / 2 / _ALPHA)
-    power[:_MIN_OTHER_CYCLES] = 0  # the index of an ordinate is its number of cycles
+    power[:_MIN_OTHER_CYCLES] = 0  # the index into `power` is the number of cycles in the series
     for cycles in np.argsort(power)[::-1][:_MAX_PEAKS]:
         if power[cycles] <= threshold:
             break
         period = _refine_period(values, (count - 1) / cycles)
         if period is not None and _is_significant(residuals, period, _MIN_OTHER_CYCLES):
-            unexplained = residuals - seasonal_means(residuals, period)
+            remaining_residuals = residuals - seasonal_means(residuals, period)
             multiples = [period * factor for factor in _MULTIPLES]
-            significant = [longer for longer in multiples if _is_significant(unexplained, longer, _MIN_OTHER_CYCLES)]
-            return (max(significant, default=period),)
+            significant_multiples = [
+                multiple for multiple in multiples if _is_significant(remaining_residuals, multiple, _MIN_OTHER_CYCLES)
+            ]
+            return (max(significant_multiples, default=period),)
     return ()
 
 
@@ -166,8 +175,8 @@ def _is_significant(values: Floats, period: int, min_cycles: int) -> bool:
     if period < 2 or len(values) < min_cycles * period or count < _MIN_READINGS or count <= knots:
         return False
     readings = values[positions]
-    whole, fraction = np.divmod(positions % period * knots / period, 1)
-    knot = whole.astype(int)
+    knot_position, fraction = np.divmod(positions % period * knots / period, 1)
+    knot = knot_position.astype(int)
     knot_means = np.bincount(knot, readings) / np.maximum(np.bincount(knot), 1)
     variance = float(np.var(readings))
     if variance <= 0 or 1 - float(np.mean((readings - knot_means[knot]) ** 2)) / variance < _MIN_EXPLAINED_SHARE:
@@ -179,11 +188,11 @@ def _is_significant(values: Floats, period: int, min_cycles: int) -> bool:
     # Seasonal differences contain no season, whatever its shape, so they show the autocorrelation of the noise.
     rho = estimate_autocorrelation(detrended(values[period:] - values[:-period])).rho
     columns = whiten(np.column_stack([readings, design]), positions.astype(np.float64), rho)
-    with_season = _residual_sum_of_squares(columns[:, 1:], columns[:, 0])
-    without_season = _residual_sum_of_squares(columns[:, 1:].sum(axis=1, keepdims=True), columns[:, 0])
-    if with_season <= _ROUNDING_ERROR * without_season:
+    rss_with_season = _residual_sum_of_squares(columns[:, 1:], columns[:, 0])
+    rss_without_season = _residual_sum_of_squares(columns[:, 1:].sum(axis=1, keepdims=True), columns[:, 0])
+    if rss_with_season <= _ROUNDING_ERROR * rss_without_season:
         return True
-    statistic = ((without_season - with_season) / (knots - 1)) / (with_season / (count - knots))
+    statistic = ((rss_without_season - rss_with_season) / (knots - 1)) / (rss_with_season / (count - knots))
     return float(f_distribution.sf(statistic, knots - 1, count - knots)) < _ALPHA
 
 

@@ -1,4 +1,4 @@
-"""The sentences in forecasts, decompositions and insights."""
+"""The sentences in forecasts, decompositions and insights. An *insight* is a forecast with a recommendation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from raftchaos.analytics.forecasts.arima import Order
 from raftchaos.model.api.analytics import Insight
 
-# The probabilities of exceeding a limit from which a recommendation becomes more urgent.
+# A recommendation becomes more urgent as the probability of exceeding a limit passes each of these thresholds.
 _POSSIBLE: Final = 0.1
 _LIKELY: Final = 0.5
 _ALMOST_CERTAIN: Final = 0.95
@@ -79,10 +79,11 @@ def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:
 
 def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
     horizon = duration(insight.horizon_seconds)
+    lowest_possible, highest_possible = bounds
     unexpected_ranges = []
-    if insight.low > bounds[0]:
+    if insight.low > lowest_possible:
         unexpected_ranges.append(f"below {insight.low:.4g}")
-    if insight.high < bounds[1]:
+    if insight.high < highest_possible:
         unexpected_ranges.append(f"above {insight.high:.4g}")
     if not unexpected_ranges:
         return f"{insight.metric} varies too much to be predicted {horizon} ahead."

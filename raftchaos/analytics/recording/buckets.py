@@ -1,7 +1,8 @@
 """Ring buffers of time buckets, whose memory is bounded whatever the number, order and timestamps of events.
 
 A *ring* holds the newest buckets of one resolution, as in RRDtool. A *time bucket* holds the event counts, latency
-histograms and gauges of one step of time. Each count is stored in a *column*; see `columns`.
+histograms and gauges of one step of time. Each counter, such as the errors of one endpoint, is a *column* that runs
+through all buckets; see the module `columns`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", 
 
 
 class Resolution(NamedTuple):
-    """A ring's layout: `size` buckets of `step` seconds, and its `share` of the memory for histograms."""
+    """A ring's layout: `size` buckets of `step` seconds. `memory_share` is its fraction of the histogram memory."""
 
     step: int
     size: int
@@ -46,9 +47,10 @@ _EMPTY: Final = -1
 class Ring:
     """The newest time buckets of one resolution.
 
-    A bucket's *number* is its start time divided by the step, and its *slot* is the number modulo `size`. `numbers`, of
-    shape (size,), holds the bucket in each slot. `counts` has the shape (columns, size), so that a series is contiguous
-    in memory and an unused column takes no physical memory. The gauge arrays have the shape (len(GAUGES), size).
+    A bucket's *number* is its start time divided by the step. Its *slot* is its position in the ring: the number modulo
+    `size`. `numbers`, of shape (size,), holds the number of the bucket in each slot. `counts` has the shape (columns,
+    size), so that a series is contiguous in memory and an unused column takes no physical memory. The gauge arrays have
+    the shape (len(GAUGES), size).
     """
 
     def __init__(self, resolution: Resolution, columns: int) -> None:
@@ -71,25 +73,26 @@ class Ring:
         )
 
     def claim_slot(self, at: float, present: float) -> int | None:
-        """Return the slot for time `at`, or None if that time is outside the retained range.
+        """Return the slot for time `at`, or None if that time is outside the range that is retained at `present`.
 
         The slot is cleared if it holds an older bucket. It is also cleared if its bucket is more than
-        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since a wrong clock must have written that bucket.
+        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since such a bucket was written while the clock was wrong.
         """
         number = int(at // self.step)
         slot = number % self.size
-        occupant = int(self.numbers[slot])
+        stored_number = int(self.numbers[slot])
         oldest = present // self.step - self.size + 1
         newest = (present + limits.MAX_EVENT_CLOCK_SKEW) // self.step
-        if not oldest <= number <= newest or number < occupant <= newest:
+        holds_newer_bucket = number < stored_number <= newest
+        if not oldest <= number <= newest or holds_newer_bucket:
             return None
-        if occupant != number:
-            if occupant != _EMPTY:
-                # Writing zeros to unused columns would allocate their memory.
+        if stored_number != number:
+            if stored_number != _EMPTY:
+                # Clear only the nonzero counts, because writing to an unused column would allocate its memory.
                 self.counts[np.flatnonzero(self.counts[:, slot]), slot] = 0
                 self.gauge_sums[:, slot] = 0
                 self.gauge_counts[:, slot] = 0
-                self.latencies.drop(occupant)
+                self.latencies.drop(stored_number)
             self.numbers[slot] = number
         return slot
 
@@ -108,7 +111,7 @@ class Ring:
 
     @property
     def column_bytes(self) -> int:
-        """The memory that one column in use takes."""
+        """The bytes of memory that one column occupies once it is in use."""
         return int(self.counts[0].nbytes)
 
     def move_column(self, column: int, into: int) -> None:
@@ -124,12 +127,13 @@ class Ring:
     def to_traffic_bucket(
         self, slot: int, names: Sequence[tuple[str, str, int]], owners: Mapping[int, str]
     ) -> TrafficBucket:
-        """Return the contents of a slot as a traffic bucket.
+        """Return the contents of a slot as a `TrafficBucket`, the form in which processes exchange counts.
 
         Args:
             slot: The position of the time bucket in the ring.
-            names: The dimension, name and event column of every name.
-            owners: The name of each endpoint that has a histogram, by serial number.
+            names: For everything that is counted, its dimension (such as `endpoint`), its name and its event column.
+                The error column follows the event column.
+            owners: The name of each endpoint that has a histogram, by the endpoint's serial number.
         """
         number = int(self.numbers[slot])
         traffic = TrafficBucket(number * self.step, self.step)
@@ -146,12 +150,12 @@ class Ring:
     def snapshot(self) -> dict[str, Any]:
         """Return the ring as plain data, without its empty columns."""
         self.latencies.pack_open_buckets()
-        used = np.flatnonzero(self.counts.any(axis=1))
+        used_columns = np.flatnonzero(self.counts.any(axis=1))
         return {
             "step": self.step,
             "numbers": compress_array(self.numbers),
-            "used": used.tolist(),
-            "counts": compress_array(self.counts[used]),
+            "used": used_columns.tolist(),
+            "counts": compress_array(self.counts[used_columns]),
             "gaugeSums": compress_array(self.gauge_sums),
             "gaugeCounts": compress_array(self.gauge_counts),
             "latencies": dict(self.latencies.packed),
@@ -161,13 +165,13 @@ class Ring:
         """Restore a snapshot. Raises ValueError, KeyError, TypeError or DataCorrupt if it is invalid."""
         if data["step"] != self.step:
             raise ValueError(f"found buckets of {data['step']!r} s, expected {self.step} s")
-        used = np.array(data["used"], dtype=np.int64)
-        if used.ndim != 1 or not ((used >= 0) & (used < len(self.counts))).all():
+        used_columns = np.array(data["used"], dtype=np.int64)
+        if used_columns.ndim != 1 or not ((used_columns >= 0) & (used_columns < len(self.counts))).all():
             raise ValueError("the snapshot refers to columns that do not exist")
         decompress_into(self.numbers, data["numbers"])
-        counts = np.zeros((len(used), self.size), dtype=self.counts.dtype)
+        counts = np.zeros((len(used_columns), self.size), dtype=self.counts.dtype)
         decompress_into(counts, data["counts"])
-        self.counts[used] = counts
+        self.counts[used_columns] = counts
         decompress_into(self.gauge_sums, data["gaugeSums"])
         decompress_into(self.gauge_counts, data["gaugeCounts"])
         self.latencies.restore({int(number): bytes(blob) for number, blob in data["latencies"].items()})

@@ -1,7 +1,8 @@
 """Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
 
-`BusiestEndpoints` selects the top endpoints by exponentially decayed event counts.
-`NameTable` maps the names of one dimension, such as endpoints or nodes, to a bounded range of integer IDs.
+`BusiestEndpoints` selects the top endpoints by exponentially decayed event counts. `NameTable` maps the names of one
+*dimension*, such as endpoints or nodes, to a bounded range of integer IDs. Names that do not fit are counted together
+under the name OTHER.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from raftchaos.core.stats.traffic_bucket import OTHER
 _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0
 _HYSTERESIS_FACTOR: Final = 1.5
-"""An endpoint must be this many times as busy as the one it displaces. Otherwise the two would keep swapping."""
+"""An endpoint must be this many times as busy as the selected one that it replaces, or the two would keep swapping."""
 NO_NAME = -1
 """The ID of the empty name, which means that an event has no value in this dimension."""
 
@@ -41,14 +42,15 @@ class BusiestEndpoints:
         self.selected: list[int] = []
         """The IDs of the busiest endpoints, in the order of their histogram rows."""
         self.rows = np.zeros(endpoint_count, dtype=np.int64)
-        """The histogram row of each endpoint ID, or 0 if it has none."""
+        """The row of each endpoint ID in the table of latency histograms, or 0 if it has no histogram of its own."""
         self._decayed_at = 0.0
 
     def add(self, counts: Ints, at: float) -> None:
         """Add the events of time `at`, given as a count per endpoint ID. Late events are decayed by their age."""
         present = self._present()
         keep_selection = len(self.selected) >= limits.MAX_LATENCY_ENDPOINTS
-        if not 0 <= present - self._decayed_at < _RESELECT_INTERVAL_SECONDS:
+        is_reselection_due = not 0 <= present - self._decayed_at < _RESELECT_INTERVAL_SECONDS
+        if is_reselection_due:
             self.weights *= _decay_factor(present - self._decayed_at)
             self._decayed_at = present
             keep_selection = False
@@ -88,11 +90,11 @@ def _decay_factor(seconds: float) -> float:
 
 
 class NameTable:
-    """Assigns IDs, starting at 1, to at most `capacity` names. Further names share the ID 0, which is OTHER.
+    """Assigns IDs, starting at 1, to at most `capacity` names. Further names are *rejected* and share OTHER's ID, 0.
 
-    A name without events for an hour gives up its ID to a name that was rejected because the table was full. Each name
-    also gets a serial number. Serial numbers are never reused, so they distinguish a name from earlier holders of its
-    ID.
+    When a name has had no events for an hour, its ID can be reassigned to a rejected name. Each name therefore also
+    gets a *serial number*. Serial numbers are never reused, so they distinguish names that held the same ID at
+    different times.
     """
 
     def __init__(self, capacity: int, last_event_times: Floats, on_evict: Callable[[int], None]) -> None:
@@ -128,22 +130,22 @@ class NameTable:
         return self._ids[name]
 
     def replace_idle_names(self, at: float) -> None:
-        """Give the IDs of names that have been idle for an hour at time `at` to names that were rejected.
+        """Reassign to rejected names the IDs that have had no events in the hour before `at`.
 
         This invalidates IDs that were looked up earlier.
         """
-        rejected = self._rejected
+        rejected_names = self._rejected
         self._rejected = {}
-        for name in rejected:
-            idlest_id = 1 + int(self.last_event_times[1:].argmin())
-            if at - self.last_event_times[idlest_id] < limits.EVENT_NAME_IDLE_TIMEOUT:
+        for name in rejected_names:
+            longest_idle_id = 1 + int(self.last_event_times[1:].argmin())
+            if at - self.last_event_times[longest_idle_id] < limits.EVENT_NAME_IDLE_TIMEOUT:
                 return
-            self._on_evict(idlest_id)
-            del self._ids[self.names[idlest_id]]
-            self.names[idlest_id] = name
-            self.last_event_times[idlest_id] = at
-            self.serials[idlest_id] = self._take_serial()
-            self._ids[name] = idlest_id
+            self._on_evict(longest_idle_id)
+            del self._ids[self.names[longest_idle_id]]
+            self.names[longest_idle_id] = name
+            self.last_event_times[longest_idle_id] = at
+            self.serials[longest_idle_id] = self._take_serial()
+            self._ids[name] = longest_idle_id
 
     def snapshot(self) -> list[list[object]]:
         """Return the name, serial and last event time of each ID, starting with ID 1."""

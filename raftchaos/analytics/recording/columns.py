@@ -1,7 +1,8 @@
-"""The layout of a time bucket's counters: each name of each dimension has an event column and an error column.
+"""The layout of the counters that are kept for each interval of time. A *column* is the index of one counter.
 
 A *dimension* is an attribute by which events are counted, such as endpoint or status, and a *name* is one of its
-values. Names beyond the capacity of a dimension are counted together as OTHER.
+values. Each name has two columns: one for its events and one for its errors. Names beyond the capacity of a dimension
+are counted together as OTHER.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from raftchaos.core.stats.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUES
 EVENTS = 0
 """The column that counts all events."""
 ERRORS = 1
-"""The column that counts all errors. In every pair of columns, the errors follow the events at this offset."""
+"""The column that counts all errors. Also the offset from any event column to its error column."""
 _FIRST_DIMENSION_COLUMN = 2
 
 
@@ -48,30 +49,34 @@ class Columns:
         self.dimensions: dict[str, Dimension] = {}
         self.count = _FIRST_DIMENSION_COLUMN + 2 * sum(capacity + 1 for capacity in DIMENSIONS.values())
         self._last_event_times = np.zeros(self.count)
-        first = _FIRST_DIMENSION_COLUMN
+        first_column = _FIRST_DIMENSION_COLUMN
         for name, capacity in DIMENSIONS.items():
-            end = first + 2 * (capacity + 1)
+            end_column = first_column + 2 * (capacity + 1)
             self.dimensions[name] = Dimension(
-                name, NameTable(capacity, self._last_event_times[first:end:2], self._eviction_callback(first)), first
+                name,
+                NameTable(
+                    capacity, self._last_event_times[first_column:end_column:2], self._eviction_callback(first_column)
+                ),
+                first_column,
             )
-            first = end
+            first_column = end_column
         types = self.dimensions["type"].names
         # These types are never evicted, so that queries for them always succeed.
         for event_type in (REQUEST, RATE_LIMITED, SHAPED):
             types.last_event_times[types.id_for(event_type)] = np.inf
 
     def increments_for(self, traffic: TrafficBucket) -> tuple[Ints, Ints]:
-        """Return the columns that a traffic bucket adds to, and the amount for each."""
+        """Return the columns to increment for the aggregated counts in `traffic`, and the amount for each column."""
         errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
         amounts = {EVENTS: traffic.events, ERRORS: errors}
         for dimension, counts in traffic.counts.items():
             table = self.dimensions[dimension]
-            for name, (events, failed) in counts.items():
+            for name, (events, name_errors) in counts.items():
                 name_id = table.names.id_for(name)
                 if name_id != NO_NAME:
                     column = table.column(name_id)
                     amounts[column] = amounts.get(column, 0) + events
-                    amounts[column + 1] = amounts.get(column + 1, 0) + failed
+                    amounts[column + 1] = amounts.get(column + 1, 0) + name_errors
         return np.fromiter(amounts, np.int64, len(amounts)), np.fromiter(amounts.values(), np.int64, len(amounts))
 
     def mark_used(self, columns: Ints, at: float) -> None:

@@ -1,4 +1,4 @@
-"""Individual events and columnar batches of events, validated as they enter the recording."""
+"""Individual events and columnar batches of events, which are validated before they are recorded."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NameColumn = str | Sequence[str]
 
 
 class ChaosEvent(NamedTuple):
-    """An occurrence such as a request, a fault's effect, a rate limit being hit, or a shaped response.
+    """An occurrence such as a request, a fault's effect, a rate limit being hit, or traffic shaping of a response.
 
     `at` is in seconds since the epoch. An empty name, a status of 0 or a latency of NaN means that the event has no
     such attribute. An event counts as an error if `error` is set or its status is 500 or above.
@@ -60,9 +60,10 @@ class ChaosEvent(NamedTuple):
     @classmethod
     def from_mapping(cls, fields: Mapping[str, Any]) -> Self:
         """Create an event from an untrusted map of its fields. Raises UsageError if it is invalid."""
-        unknown = set(fields) - set(cls._fields)
-        if unknown:
-            raise UsageError(f"found {', '.join(sorted(map(str, unknown)))!r:.80} in an event, expected {cls._fields}")
+        unknown_fields = set(fields) - set(cls._fields)
+        if unknown_fields:
+            listed_fields = ", ".join(sorted(map(str, unknown_fields)))
+            raise UsageError(f"an event has unknown fields: {listed_fields!r:.80}; the valid fields are {cls._fields}")
         if not {"at", "type"} <= set(fields):
             raise UsageError(f"an event needs the fields `at` and `type`, but this one has {sorted(fields)}")
         return cls(**fields).validated()
@@ -89,7 +90,7 @@ class Batch(NamedTuple):
 
     at: Floats
     names: Mapping[str, NameColumn]
-    """The column of names for each dimension."""
+    """The column of names for each *dimension*, an attribute such as endpoint by which events are counted."""
     latency_ms: Floats
     error: npt.NDArray[np.bool_]
 
@@ -113,8 +114,8 @@ class Batch(NamedTuple):
         count = len(times)
         if not ((times >= 0) & (times < MAX_TIMESTAMP)).all():
             raise UsageError("invalid timestamp in the batch: expected seconds since the epoch")
-        unknown = set(columns) - {*DIMENSIONS, "latency_ms", "error"}
-        if unknown or "type" not in columns:
+        unknown_columns = set(columns) - {*DIMENSIONS, "latency_ms", "error"}
+        if unknown_columns or "type" not in columns:
             raise UsageError(
                 f"found the columns {sorted(columns)}, expected `type` and some of {ChaosEvent._fields[2:]}"
             )
@@ -172,7 +173,8 @@ def _name_column(name: str, values: Any, count: int) -> NameColumn:
     for value in distinct:
         if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):
             raise UsageError(
-                f"found {value!r:.40} in {name}, expected names of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
+                f"found {value!r:.40} in the column {name}, "
+                f"expected names of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
             )
     names: NameColumn = values
     return names

@@ -33,7 +33,8 @@ class KnownFault(Record, frozen=True):
         The fault must be active or have ended recently, and must affect one of the nodes and one of the services. An
         empty `nodes` or `services` matches every fault.
         """
-        if not self.start <= time <= (time if self.end is None else self.end + AFTERMATH_SECONDS):
+        explains_until = time if self.end is None else self.end + AFTERMATH_SECONDS
+        if not self.start <= time <= explains_until:
             return False
         observed_nodes = set(nodes)
         observed_services = set(services)
@@ -54,8 +55,8 @@ class FaultHistory:
     def update(self, faults: Iterable[KnownFault]) -> None:
         """Add active or ended faults, replacing those with the same ID.
 
-        Beyond the limit, faults are evicted in the order in which they were reported, since their timestamps may be
-        wrong.
+        Beyond the limit, the faults that were reported first are evicted. Their own timestamps are not used for this,
+        because those may be wrong.
         """
         for fault in faults:
             self._faults.pop(fault.id, None)
@@ -70,9 +71,9 @@ class FaultHistory:
         self.update([*ended, *active.values()])
 
     def snapshot(self, present: float) -> list[KnownFault]:
-        """Return all faults, with the active ones ending at `present`.
+        """Return all faults for saving, with the active ones marked as ending at `present`.
 
-        The real end of an active fault may never be reported. A fault that is still active after a restart is reported
-        again by its peer.
+        Otherwise a fault whose end is never reported would stay active forever. A fault that is still active after a
+        restart is reported again.
         """
         return [fault if fault.end is not None else replace(fault, end=present) for fault in self]

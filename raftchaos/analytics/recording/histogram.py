@@ -42,9 +42,9 @@ def quantile(counts: Ints, q: float) -> float:
 
 
 class SparseHistogram(NamedTuple):
-    """A histogram's owner, the ascending indices of its nonempty buckets, and their counts.
+    """A histogram that stores only the ascending indices of its nonempty buckets, and their counts.
 
-    The owner is the serial number of an endpoint, or 0 for all events.
+    `owner` says whose latencies these are: the serial number of an endpoint, or 0 for all events.
     """
 
     owner: int
@@ -56,8 +56,8 @@ def pack(histograms: Sequence[SparseHistogram]) -> bytes:
     """Serialize and compress histograms.
 
     The data consists of the number of histograms, the owner and size of each, the deltas between bucket indices, and
-    the counts. Deltas and counts are byte-shuffled: all first bytes come first, then all second bytes, and so on. Most
-    of these byte planes are zeros, which compress well.
+    the counts. Deltas and counts are stored in *byte planes*: the first byte of every number, then the second byte of
+    every number, and so on. Most planes contain only zeros, and so compress well.
     """
     headers = np.array([[histogram.owner, len(histogram.buckets)] for histogram in histograms], dtype="<u4").reshape(
         -1, 2

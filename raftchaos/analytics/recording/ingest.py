@@ -1,8 +1,11 @@
 """Converts batches of events and traffic buckets into increments of a ring's columns and histograms.
 
 A *ring* is a circular buffer of *time buckets* at one resolution, and a *column* is one of a time bucket's counters. A
-*traffic bucket* holds counts that the proxy process has already aggregated. An *increment* is what either kind of input
-adds to one time bucket. It is computed once, and then applied to the ring of every resolution.
+*traffic bucket* holds counts that the proxy process has already aggregated. An *increment* is what a batch or a traffic
+bucket adds to one time bucket. It is computed once, and then applied to the ring of every resolution.
+
+A time bucket's latency histograms are the *rows* of a table. Row 0 covers all events, and each of the busiest endpoints
+has a row of its own. A *dimension* is an attribute by which events are counted, such as endpoint or status.
 """
 
 from __future__ import annotations
@@ -68,34 +71,36 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
     """
     seconds = np.floor(batch.at).astype(np.int64)
     event_columns, endpoints = _event_columns(batch, columns)
-    failed = batch.error
+    is_error = batch.error
     latency = batch.latency_ms
     has_latency = ~np.isnan(latency)
-    buckets = np.zeros(len(latency), dtype=np.int64)
-    buckets[has_latency] = bucket_indices(latency[has_latency])
+    latency_buckets = np.zeros(len(latency), dtype=np.int64)
+    latency_buckets[has_latency] = bucket_indices(latency[has_latency])
     if (np.diff(seconds) < 0).any():
         order = np.argsort(seconds, kind="stable")
         seconds = seconds[order]
         event_columns = event_columns[:, order]
         endpoints = endpoints[order]
-        failed = failed[order]
+        is_error = is_error[order]
         has_latency = has_latency[order]
-        buckets = buckets[order]
+        latency_buckets = latency_buckets[order]
     second_boundaries = np.flatnonzero(np.diff(seconds)) + 1
     for begin, end in zip([0, *second_boundaries.tolist()], [*second_boundaries.tolist(), len(seconds)], strict=True):
         if begin == end:
             return
         second_columns = event_columns[:, begin:end]
-        second_failed = failed[begin:end]
+        second_is_error = is_error[begin:end]
         second_has_latency = has_latency[begin:end]
         # The two extra columns absorb the events and errors that have no name in a dimension.
         column_counts = np.bincount(second_columns.ravel(), minlength=columns.count + 2)
-        column_counts += np.bincount(second_columns[:, second_failed].ravel() + ERRORS, minlength=columns.count + 2)
+        column_counts += np.bincount(second_columns[:, second_is_error].ravel() + ERRORS, minlength=columns.count + 2)
         column_counts = column_counts[: columns.count]
         nonzero_columns = np.flatnonzero(column_counts)
-        busiest.add(np.bincount(endpoints[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:], int(seconds[begin]))
+        # Shift the IDs by 1 so that NO_NAME (-1) can be counted, and then drop its count.
+        endpoint_events = np.bincount(endpoints[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:]
+        busiest.add(endpoint_events, int(seconds[begin]))
         histogram_indices, histogram_counts = _histogram_increments(
-            endpoints[begin:end][second_has_latency], buckets[begin:end][second_has_latency], busiest
+            endpoints[begin:end][second_has_latency], latency_buckets[begin:end][second_has_latency], busiest
         )
         yield Increment(
             int(seconds[begin]),

@@ -1,7 +1,8 @@
 """The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest.
 
-A *ring* is a circular buffer of *time buckets*, each of which covers one step of time. Time buckets are unrelated to
-the *histogram buckets*, each of which covers a range of latencies.
+A *ring* is a circular buffer of *time buckets*, each of which covers one step of time and is identified by a *number*.
+Time buckets are unrelated to *histogram buckets*, each of which covers a range of latencies. A histogram's *owner* is
+the serial number of the endpoint whose latencies it holds, or 0 for all events.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS
 _MAX_OPEN_BUCKETS: Final = 2
 """The current time bucket stays writable, and so does the previous one for late events."""
 _MAX_CACHED_BUCKETS: Final = 60
-"""The size of the cache of decompressed buckets. Anomaly detection reads an hour of minutes once per owner."""
+"""The size of the cache of decompressed time buckets. Anomaly detection reads the same 60 minutes for each owner."""
 _ENTRY_OVERHEAD_BYTES: Final = 150
 """The memory that a compressed bucket needs in addition to its blob."""
 
@@ -43,8 +44,8 @@ class _OpenBucket:
 class LatencyStore:
     """Latency histograms, indexed by the number of a time bucket and by owner.
 
-    A histogram's *owner* is the serial number of an endpoint, or 0 for all events. When the compressed histograms
-    exceed the memory budget, the oldest time bucket is evicted and counted in `evicted_buckets`.
+    When the compressed histograms exceed the memory budget, the oldest time bucket is evicted and counted in
+    `evicted_buckets`.
     """
 
     def __init__(self) -> None:

@@ -1,5 +1,7 @@
 """Parses metric names, and computes the values of a metric from the time buckets of a ring.
 
+A *ring* is a circular buffer of time buckets, and a *slot* is a position in it. A bucket's counters are its *columns*.
+
 | metric | value for a bucket |
 |---|---|
 | `total_events`, `events.<type>` | the number of events, of all types or of one type |
@@ -10,7 +12,7 @@
 | `cpu_percent`, `memory_percent`, `disk_percent`, `open_files` | the mean of the gauge's samples |
 | `oldest_request_seconds` | the mean age of the oldest unanswered request, sampled every second |
 
-A label restricts a metric to one name of a dimension, as in `errors{node="n1"}`.
+A label restricts a metric to one value of an event attribute (a *dimension*), as in `errors{node="n1"}`.
 """
 
 from __future__ import annotations
@@ -42,24 +44,28 @@ _EVENT_METRICS: Final = (*_COUNT_METRICS, *_QUANTILE_METRICS)
 CLUSTER_EVENT_METRICS: Final = frozenset(
     f"events.{name}" for name in (*EventType, *(f"run_{status}" for status in RunStatus))
 )
-"""The metrics of the cluster's own events (tasks, runs, leaders, nodes). Every peer records all of these events."""
+"""The metrics that count the cluster's own events, such as a task starting or a change of leader.
+
+Every peer records all of these events.
+"""
 
 
 def value_bounds(name: str) -> tuple[float, float]:
     """Return the lowest and highest value that a metric can have."""
-    stem = name.partition("{")[0]
-    if stem == "error_ratio":
+    base_name = name.partition("{")[0]
+    if base_name == "error_ratio":
         return 0.0, 1.0
-    if stem.endswith("_percent"):
+    if base_name.endswith("_percent"):
         return 0.0, 100.0
     return 0.0, math.inf
 
 
 @dataclass(frozen=True, slots=True)
 class MetricSource:
-    """The stored data that a metric is computed from, identified by `key`, and the statistic to compute."""
+    """The stored data that a metric is computed from, and the statistic to compute."""
 
     key: str
+    """One metric name that stands for all metrics with the same data, such as `latency_p50` for every quantile."""
     quantile: float | None = None
     """The quantile to take from the histograms of `key`, or None if the metric is computed from counts."""
     statistic: str = "events"
@@ -70,31 +76,35 @@ def _parse_source(name: str) -> MetricSource | None:
     match = _METRIC_PATTERN.fullmatch(name)
     if match is None:
         return None
-    stem = match[1]
-    if not (stem in _EVENT_METRICS or stem.startswith("events.")):
+    base_name = match[1]
+    if not (base_name in _EVENT_METRICS or base_name.startswith("events.")):
         return None
-    label = name[len(stem) :]
-    if stem in _QUANTILE_METRICS:
-        return MetricSource(f"latency_p50{label}", quantile=_QUANTILE_METRICS[stem])
-    statistic = {"errors": "errors", "error_ratio": "share"}.get(stem, "events")
-    if stem in ("requests", "error_ratio") or (label and stem in _COUNT_METRICS):
+    label = name[len(base_name) :]
+    if base_name in _QUANTILE_METRICS:
+        return MetricSource(f"latency_p50{label}", quantile=_QUANTILE_METRICS[base_name])
+    statistic = {"errors": "errors", "error_ratio": "share"}.get(base_name, "events")
+    if base_name in ("requests", "error_ratio") or (label and base_name in _COUNT_METRICS):
         return MetricSource(f"requests{label}", statistic=statistic)
-    return MetricSource("total_events" if stem in _COUNT_METRICS else name, statistic=statistic)
+    return MetricSource("total_events" if base_name in _COUNT_METRICS else name, statistic=statistic)
 
 
 def locate_source(key: str, columns: Columns) -> int | None:
-    """Return where a source is stored: its event column, or its histogram's owner id. Return None if unknown."""
+    """Return where the data for a `MetricSource.key` is stored, or None if the key is unknown.
+
+    For counts, the result is the event column. For latencies, it is the serial number of the endpoint, or 0 for all
+    endpoints.
+    """
     match = _METRIC_PATTERN.fullmatch(key)
     if match is None:
         return None
-    stem, dimension, label_value = match.groups()
-    if stem in _QUANTILE_METRICS:
+    base_name, dimension, label_value = match.groups()
+    if base_name in _QUANTILE_METRICS:
         return 0 if dimension is None else _histogram_owner(dimension, label_value, columns)
-    if stem.startswith("events.") and dimension is None:
-        return _event_column("type", stem.removeprefix("events."), columns)
+    if base_name.startswith("events.") and dimension is None:
+        return _event_column("type", base_name.removeprefix("events."), columns)
     if dimension is not None:
         return _event_column(dimension, label_value, columns)
-    return _event_column("type", REQUEST, columns) if stem == "requests" else EVENTS
+    return _event_column("type", REQUEST, columns) if base_name == "requests" else EVENTS
 
 
 MetricReader = Callable[[Ring, Ints], Floats]
@@ -110,7 +120,7 @@ def metric_reader(name: str, columns: Columns) -> MetricReader:
     if source is None or location is None:
         names = metric_names(columns)
         raise NotFound(
-            f"found no metric {name!r:.100}, expected one of {', '.join(names[:40])}",
+            f"there is no metric {name!r:.100}; expected one of {', '.join(names[:40])}",
             hint='a label narrows a metric, as in errors{node="n1"}; labels are ' + ", ".join(DIMENSIONS),
             details={"known": names},
         )
@@ -122,7 +132,7 @@ def metric_reader(name: str, columns: Columns) -> MetricReader:
 
 
 def metric_names(columns: Columns) -> list[str]:
-    """Return the names of all available metrics: first those without a label, then one set per recorded name."""
+    """Return the names of all available metrics: first those without a label, then those for each label value."""
     labels = [(dimension, name) for dimension, name, _ in columns.named_columns() if dimension != "type"]
     types = [f"events.{name}" for name in columns.dimensions["type"].names.names]
     unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *GAUGES, *types]
@@ -132,8 +142,10 @@ def metric_names(columns: Columns) -> list[str]:
 def _event_column(dimension: str, value: str, columns: Columns) -> int | None:
     """Return the column that counts the events of a name, or None if the name is unknown."""
     table = columns.dimensions.get(dimension)
-    name_id = None if table is None else table.names.find(value)
-    return None if table is None or name_id is None or name_id < 0 else table.column(name_id)
+    if table is None:
+        return None
+    name_id = table.names.find(value)
+    return None if name_id is None or name_id < 0 else table.column(name_id)
 
 
 def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None:
@@ -144,8 +156,8 @@ def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None
 
 
 def _column_sums(ring: Ring, column: int, slots: Ints) -> Floats:
-    occupied = slots >= 0
-    sums: Floats = np.where(occupied, ring.counts[column, np.where(occupied, slots, 0)], 0).sum(
+    is_occupied = slots >= 0
+    sums: Floats = np.where(is_occupied, ring.counts[column, np.where(is_occupied, slots, 0)], 0).sum(
         axis=1, dtype=np.float64
     )
     return sums
@@ -174,9 +186,9 @@ def _ratio_reader(event_column: int) -> MetricReader:
 def _gauge_reader(row: int) -> MetricReader:
     def values(ring: Ring, slots: Ints) -> Floats:
         safe_slots = np.where(slots >= 0, slots, 0)
-        occupied = slots >= 0
-        counts = np.where(occupied, ring.gauge_counts[row, safe_slots], 0).sum(axis=1)
-        sums = np.where(occupied, ring.gauge_sums[row, safe_slots], 0.0).sum(axis=1)
+        is_occupied = slots >= 0
+        counts = np.where(is_occupied, ring.gauge_counts[row, safe_slots], 0).sum(axis=1)
+        sums = np.where(is_occupied, ring.gauge_sums[row, safe_slots], 0.0).sum(axis=1)
         return _divide_or_nan(sums, counts)
 
     return values

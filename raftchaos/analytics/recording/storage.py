@@ -1,4 +1,7 @@
-"""Saves a peer's recording of metrics atomically, verifies it when loading, and moves a damaged file aside."""
+"""Saves and loads the *recording*, the history of a peer's metrics.
+
+Saving is atomic. Loading verifies the file, and moves it aside if it is damaged.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # A recording compresses to about a tenth of this.
+_MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # About ten times the usual size of a compressed recording.
 
 log = logging.getLogger("raftchaos.analytics")
 

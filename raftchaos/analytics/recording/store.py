@@ -1,7 +1,9 @@
 """`ChaosAnalytics`, the in-memory time series store for events and gauges.
 
 A *gauge* is a sampled measurement such as CPU usage. The store keeps one *ring*, a circular buffer of time buckets, for
-each resolution, and adds every event to all of them.
+each resolution, and adds every event to all rings. A *slot* is a position in a ring, and a *column* is one of a
+bucket's counters. Events are counted by *dimension*, such as endpoint or status. A *traffic bucket* holds counts that
+another process has already aggregated.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ _MAX_RECENT_EVENTS: Final = 1_000
 """The number of individual events that are kept for users to inspect."""
 _MAX_SERIES_LENGTH: Final = 1_000_000
 _MEMORY_BUDGET_BYTES: Final = 50 * 1024 * 1024
-"""The budget for counts and compressed histograms. With the buckets being written, the total is 64 MiB."""
+"""The budget for counts and compressed histograms. The uncompressed histograms bring the total to 64 MiB."""
 
 _VERSION: Final = formats.RECORDING.version
 
@@ -47,13 +49,15 @@ class ChaosAnalytics:
     """A recording of events and gauges in time buckets, in bounded memory.
 
     There are five resolutions: a second (kept for an hour), a minute (two days), five minutes (seven days), an hour
-    (thirty days) and a day (a year). Events may arrive late and in any order. They are added to every retained bucket
-    of their time.
+    (thirty days) and a day (a year). Events may arrive late and in any order. An event is added to every resolution
+    that still retains its time.
 
-    With a `clock`, as in a peer, that clock defines the *present*, and events more than five minutes ahead of it are
-    dropped. A clock that was wrong for a while therefore leaves no permanent traces. Without a clock, the newest event
-    defines the present, so data from any time can be analyzed. Once past events have been recorded, an event more than
-    five minutes ahead of the system clock is dropped even without a `clock`.
+    The *present* is the time that counts as now:
+
+    - With a `clock`, as in a running peer, the clock gives the present. Events more than five minutes ahead of it are
+      dropped, so timestamps that were wrong for a while do no lasting damage.
+    - Without a `clock`, the newest event gives the present, so data from any time can be analyzed. An event more than
+      five minutes ahead of the system clock is still dropped if the events recorded so far were not that far ahead.
     """
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -138,10 +142,11 @@ class ChaosAnalytics:
         Raises:
             UsageError: A gauge is unknown, or a number is not finite.
         """
-        unknown = set(values) - set(GAUGES)
-        if unknown or not all(math.isfinite(value) for value in (at, *values.values())):
+        unknown_gauges = set(values) - set(GAUGES)
+        if unknown_gauges or not all(math.isfinite(value) for value in (at, *values.values())):
             raise UsageError(
-                f"invalid reading {values} at {at}: numbers must be finite, and gauges one of {', '.join(GAUGES)}"
+                f"invalid reading {values} at {at}: all numbers must be finite, "
+                f"and the valid gauges are {', '.join(GAUGES)}"
             )
         row = np.array([values.get(name, math.nan) for name in GAUGES])
         if not self._is_in_future(at):
@@ -160,8 +165,8 @@ class ChaosAnalytics:
 
     def counts(self, start: float, end: float, step: int = 60) -> dict[str, dict[str, int]]:
         """Return the event counts by dimension and name, over the buckets of `step` seconds from `start` to `end`."""
-        ring, numbers, present = self._resolve_query(start, end, step)
-        slots = ring.find_slots(numbers, present)
+        ring, bucket_numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(bucket_numbers, present)
         sums = ring.counts[:, slots[slots >= 0]].sum(axis=1)
         counts: dict[str, dict[str, int]] = {}
         for dimension, name, column in self._columns.named_columns():
@@ -185,28 +190,32 @@ class ChaosAnalytics:
         """
         self._count_pending()
         read_values = metrics.metric_reader(metric, self._columns)
-        ring, numbers, present = self._resolve_query(start, end, step)
-        slots = ring.find_slots(numbers, present)
-        covered = self._uptime.covers(numbers * ring.step, ring.step, present)
-        covered &= ring.retains(numbers, present)
+        ring, bucket_numbers, present = self._resolve_query(start, end, step)
+        slots = ring.find_slots(bucket_numbers, present)
+        was_recorded = self._uptime.covers(bucket_numbers * ring.step, ring.step, present)
+        was_recorded &= ring.retains(bucket_numbers, present)
         buckets_per_step = step // ring.step
         values = read_values(ring, slots.reshape(-1, buckets_per_step))
-        values[~(covered | (slots >= 0)).reshape(-1, buckets_per_step).any(axis=1)] = np.nan
+        is_bucket_known = was_recorded | (slots >= 0)
+        is_step_known = is_bucket_known.reshape(-1, buckets_per_step).any(axis=1)
+        values[~is_step_known] = np.nan
         if whole:
-            values[~self._uptime.covers_completely(numbers[::buckets_per_step] * ring.step, step, present)] = np.nan
-        return Series.regular(float(numbers[0] * ring.step) if len(numbers) else start, step, values)
+            values[~self._uptime.covers_completely(bucket_numbers[::buckets_per_step] * ring.step, step, present)] = (
+                np.nan
+            )
+        return Series.regular(float(bucket_numbers[0] * ring.step) if len(bucket_numbers) else start, step, values)
 
     def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
         """Export a range as traffic buckets, which another recording can merge with `record_bucket`.
 
         `step` must be the step of one of the rings.
         """
-        ring, numbers, present = self._resolve_query(start, end, step)
+        ring, bucket_numbers, present = self._resolve_query(start, end, step)
         if ring.step != step:
             raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
         names = list(self._columns.named_columns())
         owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
-        slots = ring.find_slots(numbers, present)
+        slots = ring.find_slots(bucket_numbers, present)
         return [ring.to_traffic_bucket(int(slot), names, owners) for slot in slots[slots >= 0]]
 
     def mark_gap(self) -> None:
@@ -256,7 +265,7 @@ class ChaosAnalytics:
         return self._present()
 
     def complete_until(self, step: int) -> int:
-        """Return the end of the newest step for which no data is still in transit, in seconds since the epoch."""
+        """Return the end of the newest step whose data has all arrived, in seconds since the epoch."""
         return math.floor((self.present - MAX_DELAY_SECONDS) / step) * step
 
     @property
@@ -278,8 +287,11 @@ class ChaosAnalytics:
         return self._uptime.newest if self._uses_event_time else self._clock.wall()
 
     def _is_in_future(self, at: float) -> bool:
-        latest = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
-        return at > latest and (not self._uses_event_time or 0 < self._uptime.newest <= latest)
+        latest_plausible = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
+        if at > latest_plausible:
+            # Without a clock, a recording may consist entirely of future events. It is then accepted as it is.
+            return not self._uses_event_time or 0 < self._uptime.newest <= latest_plausible
+        return False
 
     def _note_arrival(self, at: float) -> float:
         """Record that data for time `at` has arrived, and return the updated present."""
@@ -320,10 +332,10 @@ class ChaosAnalytics:
 
     def _rebalance_memory(self) -> None:
         """Give the histograms all of the memory budget that the counts do not need."""
-        used = self._columns.used_count
-        if used != self._columns_used:
-            self._columns_used = used
-            histogram_bytes = _MEMORY_BUDGET_BYTES - used * sum(ring.column_bytes for ring in self._rings)
+        used_column_count = self._columns.used_count
+        if used_column_count != self._columns_used:
+            self._columns_used = used_column_count
+            histogram_bytes = _MEMORY_BUDGET_BYTES - used_column_count * sum(ring.column_bytes for ring in self._rings)
             for ring in self._rings:
                 ring.latencies.set_budget(int(histogram_bytes * ring.share))
 

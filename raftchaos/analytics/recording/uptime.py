@@ -1,7 +1,8 @@
-"""Tracks when the recorder was running, to distinguish periods without events from periods without data."""
+"""Tracks when metrics were being recorded, to distinguish periods without events from periods without data."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -12,25 +13,31 @@ from raftchaos.analytics.recording.histogram import Ints
 _MAX_SPANS: Final = 1_000  # Beyond this limit, the two oldest spans are merged.
 
 MAX_DELAY_SECONDS: Final = 10.0
-"""The longest delay of a traffic bucket: two seconds in transit, and more while a model is being fitted."""
+"""The longest time until traffic counts are recorded: two seconds in transit, more while a model is being fitted."""
+
+
+@dataclass(slots=True)
+class _Span:
+    begin: float
+    end: float
 
 
 class Uptime:
-    """The spans of time in which the recorder ran, each from its first to its last event, in recording order."""
+    """The spans of time in which metrics were recorded, each from its first to its last event, in recording order."""
 
     def __init__(self) -> None:
-        self._spans: list[list[float]] = []
+        self._spans: list[_Span] = []
         self._is_open = False
 
     @property
     def newest(self) -> float:
         """The latest recorded timestamp, or 0 if there is none."""
-        return max((end for _, end in self._spans), default=0.0)
+        return max((span.end for span in self._spans), default=0.0)
 
     @property
     def oldest(self) -> float:
         """The earliest recorded timestamp, or 0 if there is none."""
-        return min((begin for begin, _ in self._spans), default=0.0)
+        return min((span.begin for span in self._spans), default=0.0)
 
     def extend(self, at: float) -> None:
         """Extend the current span to include `at`, or start a span if none is open.
@@ -38,49 +45,50 @@ class Uptime:
         Only the first span can be extended backward by a late event, so that the spans stay in order.
         """
         if not self._is_open:
-            self._spans.append([at, at])
+            self._spans.append(_Span(at, at))
             self._is_open = True
             if len(self._spans) > _MAX_SPANS:
-                self._spans[:2] = [[self._spans[0][0], self._spans[1][1]]]
+                oldest, second_oldest = self._spans[:2]
+                self._spans[:2] = [_Span(oldest.begin, second_oldest.end)]
             return
         span = self._spans[-1]
-        span[1] = max(span[1], at)
+        span.end = max(span.end, at)
         if len(self._spans) == 1:
-            span[0] = min(span[0], at)
+            span.begin = min(span.begin, at)
 
     def end(self, present: float) -> None:
         """Close the current span, and discard times after `present`, which came from a wrong clock."""
-        self._spans = self.snapshot(present)
+        self._spans = [_Span(begin, end) for begin, end in self.snapshot(present)]
         self._is_open = False
 
     def covers(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
-        """Return a mask of the intervals in which the recorder ran at some point.
+        """Return a mask of the intervals that were recorded at least in part.
 
         `starts` has the shape (n,) and holds the starts of intervals of `step` seconds. The mask has the same shape.
         """
         covered = np.zeros(len(starts), dtype=np.bool_)
-        for begin, end in self._spans:
-            covered |= (starts + step > begin) & (starts <= min(end, present))
+        for span in self._spans:
+            covered |= (starts + step > span.begin) & (starts <= min(span.end, present))
         if self._is_open and self._spans:
-            covered |= (starts > self._spans[-1][1]) & (starts <= present)
+            covered |= (starts > self._spans[-1].end) & (starts <= present)
         return covered
 
     def covers_completely(self, starts: Ints, step: int, present: float) -> npt.NDArray[np.bool_]:
         """Return a mask of the intervals that were recorded from start to end, with no data still in transit."""
-        ends = [end for _, end in self._spans]
+        ends = [span.end for span in self._spans]
         if self._is_open:
             ends[-1] = present - MAX_DELAY_SECONDS
         complete = np.zeros(len(starts), dtype=np.bool_)
-        for (begin, _), end in zip(self._spans, ends, strict=True):
-            complete |= (starts >= begin) & (starts + step <= end)
+        for span, end in zip(self._spans, ends, strict=True):
+            complete |= (starts >= span.begin) & (starts + step <= end)
         return complete
 
     def snapshot(self, present: float) -> list[list[float]]:
-        """Return the spans, clipped to `present`."""
-        return [[begin, min(end, present)] for begin, end in self._spans if begin <= present]
+        """Return the begin and end of each span, clipped to `present`."""
+        return [[span.begin, min(span.end, present)] for span in self._spans if span.begin <= present]
 
     def restore(self, spans: list[list[float]]) -> None:
         """Restore a snapshot. The next event starts a new span. Raises ValueError if the snapshot is invalid."""
         if len(spans) > _MAX_SPANS:
             raise ValueError(f"too many spans ({len(spans)})")
-        self._spans = [[float(begin), float(end)] for begin, end in spans]
+        self._spans = [_Span(float(begin), float(end)) for begin, end in spans]

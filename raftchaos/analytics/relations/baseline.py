@@ -1,7 +1,8 @@
 """Finds the time without other faults, which serves as the baseline for a task's impact.
 
-The *impact* is the change in a metric that a task's faults caused. A *disturbance* is an interval that the faults of
-other tasks may have affected, and is therefore left out of the comparison.
+A *task* is one execution of a chaos experiment. Its *impact* is the change in a metric that its faults caused. A
+*disturbance* is an interval that the faults of other tasks may have affected, and is therefore left out of the
+comparison.
 """
 
 from __future__ import annotations
@@ -29,17 +30,20 @@ def find_disturbances(faults: Iterable[TimeRange], start: float, end: float) -> 
     for fault_start, fault_end in sorted(faults):
         if fault_start >= start - _CLOCK_SKEW_SECONDS and fault_end <= end + _CLOCK_SKEW_SECONDS:
             continue
-        if disturbances and fault_start <= disturbances[-1][1]:
-            disturbances[-1] = disturbances[-1][0], max(disturbances[-1][1], fault_end + AFTERMATH_SECONDS)
-        else:
-            disturbances.append((fault_start, fault_end + AFTERMATH_SECONDS))
+        disturbance_end = fault_end + AFTERMATH_SECONDS
+        if disturbances:
+            previous_start, previous_end = disturbances[-1]
+            if fault_start <= previous_end:
+                disturbances[-1] = previous_start, max(previous_end, disturbance_end)
+                continue
+        disturbances.append((fault_start, disturbance_end))
     return disturbances
 
 
 def baseline_start(
     disturbances: Iterable[TimeRange], start: float, needed_seconds: float, max_lookback: float
 ) -> float:
-    """Return how far back to begin so that `needed_seconds` of undisturbed time precede `start`, as a timestamp.
+    """Return the time at which the baseline must begin to have `needed_seconds` of undisturbed time before `start`.
 
     The result is at most `max_lookback` seconds before `start`.
     """
@@ -58,13 +62,14 @@ def baseline_start(
 def mask_disturbances(series: Series, disturbances: Iterable[TimeRange], start: float, end: float) -> Series:
     """Return a copy of the series with gaps where there were disturbances before `start` or after `end`.
 
-    A step that straddles `start` or `end` also becomes a gap, because it mixes two phases. The step that straddles
-    `end` is kept if there is no complete reading between `start` and `end`.
+    A step that straddles `start` or `end` also becomes a gap, because it mixes time with and without the task's faults.
+    The step that straddles `end` is kept if there is no complete reading between `start` and `end`.
     """
     values = series.values.copy()
     ends = series.times + series.step
     values[(series.times < start) & (ends > start)] = np.nan
-    if ((series.times >= start) & (ends <= end) & np.isfinite(values)).any():
+    has_complete_reading = ((series.times >= start) & (ends <= end) & np.isfinite(values)).any()
+    if has_complete_reading:
         values[(series.times < end) & (ends > end)] = np.nan
     outside_task = (series.times < start) | (series.times >= end)
     for disturbance_start, disturbance_end in disturbances:

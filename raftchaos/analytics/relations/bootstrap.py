@@ -1,9 +1,9 @@
 """Bootstrap confidence intervals for data in which adjacent seconds are correlated.
 
-Requests in the same second are not independent, so the data is resampled in *blocks* of time. Blocks are drawn with
-replacement, in runs of neighbors (the circular block bootstrap: Politis & Romano 1992). The run length is n^(1/3)
-(Hall, Horowitz & Jing 1995). The interval is the central 95% of the resampled statistics (the percentile method: Efron
-1979).
+Requests in the same second are not independent, so the data is resampled in *blocks* of time. Sequences of adjacent
+blocks are drawn with replacement (the circular block bootstrap: Politis & Romano 1992). With n blocks, each sequence is
+n^(1/3) blocks long (Hall, Horowitz & Jing 1995). The interval is the central 95% of the resampled statistics (the
+percentile method: Efron 1979).
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ def resampled_sums(blocks: CountMatrix, generator: np.random.Generator) -> Count
     `blocks` has the shape (time blocks, columns), and the result has the shape (RESAMPLES, columns).
     """
     count = len(blocks)
-    run_length = max(1, round(count ** (1 / 3)))
-    starts = generator.integers(0, count, size=(RESAMPLES, math.ceil(count / run_length)))
-    block_indices = (starts[:, :, None] + np.arange(run_length)).reshape(RESAMPLES, -1)[:, :count] % count
+    sequence_length = max(1, round(count ** (1 / 3)))
+    starts = generator.integers(0, count, size=(RESAMPLES, math.ceil(count / sequence_length)))
+    block_indices = (starts[:, :, None] + np.arange(sequence_length)).reshape(RESAMPLES, -1)[:, :count] % count
     weights = np.zeros((RESAMPLES, count))
     np.add.at(weights, (np.arange(RESAMPLES)[:, None], block_indices), 1.0)
     return np.asarray(weights @ blocks)
@@ -49,8 +49,8 @@ def row_quantiles(counts: CountMatrix, values: Floats, q: float) -> Floats:
 
 def percentile_interval(differences: Floats) -> tuple[float, float] | None:
     """Return the central 95% of the resampled differences, or None if more than a tenth of them are NaN."""
-    defined = differences[~np.isnan(differences)]
-    if len(defined) < len(differences) * _MIN_DEFINED_FRACTION:
+    defined_differences = differences[~np.isnan(differences)]
+    if len(defined_differences) < len(differences) * _MIN_DEFINED_FRACTION:
         return None
-    low, high = np.quantile(defined, [0.025, 0.975])
+    low, high = np.quantile(defined_differences, [0.025, 0.975])
     return float(low), float(high)

@@ -26,9 +26,9 @@ class _Second(NamedTuple):
 
 
 class ControlGroups:
-    """The most recent seconds in which a fault sampled requests. They are kept in memory only.
+    """The request outcomes of the most recent seconds in which a fault applied to a sample. Kept in memory only.
 
-    If several such faults are active, a request is in the sampled group if any of them selected it.
+    If several such faults are active, a request is in the sampled group if any of the faults selected it.
     """
 
     def __init__(self) -> None:

@@ -1,10 +1,11 @@
 """Estimates the impact of an experiment from its control group, or else from the time before and after it.
 
-The *control group* consists of the requests that a fault randomly left out. They ran at the same time as the faulted
-requests, so the difference between the groups is the fault's effect, whatever else happened. Without a control group,
-the metric is regressed on a constant, a linear trend, and indicators for "during" and "after" the fault. This is an
-interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46). It is fitted by
-generalized least squares with AR(1) errors.
+A fault can apply to a random sample of the requests. The other requests form the *control group*. Both groups ran at
+the same time, so any other influence affects both, and the difference between them is the fault's effect.
+
+Without a control group, the metric is regressed on a constant, a linear trend, and indicators for "during" and "after"
+the fault. This is an interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46).
+The regression is fitted by generalized least squares with first-order autoregressive, or AR(1), errors.
 """
 
 from __future__ import annotations
@@ -19,8 +20,11 @@ from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import Estimate, Impact
 
-_METRIC_LABELS: Final = {f"latency_p{share}": f"p{share}" for share in (50, 95, 99)} | {
-    "error_ratio": "share of errors"
+_METRIC_LABELS: Final = {
+    "latency_p50": "p50",
+    "latency_p95": "p95",
+    "latency_p99": "p99",
+    "error_ratio": "share of errors",
 }
 MIN_READINGS_BEFORE: Final = 12
 MIN_READINGS_DURING: Final = 3
@@ -32,8 +36,8 @@ _MAX_RHO: Final = 0.98
 def impact_by_control(faulted: RequestSample, control: RequestSample, seed: int) -> tuple[Impact, ...]:
     """Return the fault's effect on p50 and p95 latency (in ms) and on the error ratio (in percentage points)."""
     effects = [(f"latency_p{round(100 * q)}", "ms", quantile_change(control, faulted, q, seed)) for q in (0.50, 0.95)]
-    errors = error_ratio_change(control, faulted, seed)
-    effects.append(("error_ratio", "%", _scale_estimate(errors, 100.0)))
+    error_ratio_effect = error_ratio_change(control, faulted, seed)
+    effects.append(("error_ratio", "%", _scale_estimate(error_ratio_effect, 100.0)))
     return tuple(
         Impact(
             metric=metric,
@@ -63,26 +67,28 @@ def impact_by_time(metric: str, unit: str, series: Series, start: float, end: fl
     if metric == "error_ratio":  # Use percentage points, as `impact_by_control` does.
         unit = "%"
         values = 100 * values
-    before = times < start
-    during = (times >= start) & (times < end)
-    if not before.any() or not during.any():
+    is_before = times < start
+    is_during = (times >= start) & (times < end)
+    if not is_before.any() or not is_during.any():
         raise UsageError(
-            f"{metric} needs readings both before and during the fault, but has {before.sum()} before and "
-            f"{during.sum()} during it"
+            f"{metric} needs readings both before and during the fault, but has {is_before.sum()} before and "
+            f"{is_during.sum()} during it"
         )
-    after = times >= end
-    if before.sum() < MIN_READINGS_BEFORE or during.sum() < MIN_READINGS_DURING:
-        effect = Estimate(value=float(values[during].mean() - values[before].mean()))
-        lasting = Estimate(value=float(values[after].mean() - values[before].mean())) if after.any() else None
+    is_after = times >= end
+    if is_before.sum() < MIN_READINGS_BEFORE or is_during.sum() < MIN_READINGS_DURING:
+        effect = Estimate(value=float(values[is_during].mean() - values[is_before].mean()))
+        lasting_effect = (
+            Estimate(value=float(values[is_after].mean() - values[is_before].mean())) if is_after.any() else None
+        )
     else:
-        fit = _fit_interrupted_series(times, values, during, after, series.step)
+        fit = _fit_interrupted_series(times, values, is_during, is_after, series.step)
         effect = fit.during
-        lasting = fit.after
+        lasting_effect = fit.after
     return Impact(
         metric=metric,
         unit=unit,
         effect=effect,
-        lasting=lasting,
+        lasting=lasting_effect,
         method="interruptedTimeSeries",
         sentence=describe_effect(metric, unit, effect),
     )
@@ -92,10 +98,10 @@ def describe_effect(metric: str, unit: str, effect: Estimate) -> str:
     """Format an effect for a report, such as `+212 ms p95 (95 % CI: 180 to 240)`."""
     name = _METRIC_LABELS.get(metric, metric)
     number = f"{effect.value:+.3g}" if abs(effect.value) < 100 else f"{effect.value:+.0f}"
-    head = " ".join(word for word in (number, unit, name) if word)
+    effect_text = " ".join(word for word in (number, unit, name) if word)
     if effect.low is None or effect.high is None:
-        return f"{head} (too little independent data for an interval)"
-    return f"{head} (95 % CI: {effect.low:.3g} to {effect.high:.3g})"
+        return f"{effect_text} (too little independent data for an interval)"
+    return f"{effect_text} (95 % CI: {effect.low:.3g} to {effect.high:.3g})"
 
 
 class _Effects(NamedTuple):

@@ -35,8 +35,8 @@ class RequestSample:
     requests: Floats
 
     def __post_init__(self) -> None:
-        shapes = {len(self.counts), len(self.errors), len(self.requests)}
-        if self.counts.ndim != 2 or len(shapes) > 1 or self.counts.shape[1] != len(self.values):
+        block_counts = {len(self.counts), len(self.errors), len(self.requests)}
+        if self.counts.ndim != 2 or len(block_counts) > 1 or self.counts.shape[1] != len(self.values):
             raise UsageError(
                 f"found {len(self.counts)} histograms, {len(self.errors)} error counts and {len(self.requests)} "
                 "request counts, expected one of each per block, and one value per histogram bucket"
@@ -74,11 +74,15 @@ def error_ratio_change(first: RequestSample, second: RequestSample, seed: int) -
     generator = np.random.default_rng(seed)
     ratios = []
     for sample in (first, second):
-        sums = resampled_sums(np.column_stack([sample.errors, sample.requests]), generator)
-        ratios.append(np.where(sums[:, 1] > 0, sums[:, 0] / np.maximum(sums[:, 1], 1.0), np.nan))
-    return _with_interval(difference, ratios[1] - ratios[0])
+        errors, requests = resampled_sums(np.column_stack([sample.errors, sample.requests]), generator).T
+        ratios.append(np.where(requests > 0, errors / np.maximum(requests, 1.0), np.nan))
+    first_ratios, second_ratios = ratios
+    return _with_interval(difference, second_ratios - first_ratios)
 
 
 def _with_interval(difference: float, resampled_differences: Floats) -> Estimate:
     bounds = percentile_interval(resampled_differences)
-    return Estimate(value=difference) if bounds is None else Estimate(value=difference, low=bounds[0], high=bounds[1])
+    if bounds is None:
+        return Estimate(value=difference)
+    low, high = bounds
+    return Estimate(value=difference, low=low, high=high)

@@ -1,7 +1,8 @@
 """Estimates lag-1 autocorrelation, and from it the amount of independent information in a series.
 
-All trend tests assume AR(1) errors. Hamed-Rao corrections and HAC variances were measured as alternatives, and gave
-wrong results several times as often on autocorrelated series.
+All trend tests assume first-order autoregressive, or AR(1), errors with the lag-1 autocorrelation ρ. Two alternatives
+were measured: Hamed-Rao corrections and autocorrelation-consistent (HAC) variances. Both gave wrong results several
+times as often on autocorrelated series.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import numpy as np
 from raftchaos.analytics.series import Floats
 
 MAX_RHO = 0.99
-"""With a higher ρ, no series of the lengths analyzed here allows a conclusion."""
+"""The cap on ρ. Above it, even the longest series analyzed here has too little information for a conclusion."""
 MIN_RHO = -0.9
 
 
@@ -31,7 +32,7 @@ class Autocorrelation:
 
     @property
     def variance_inflation(self) -> float:
-        """The variance of a slope relative to that from independent readings: (1 + ρ)/(1 − ρ), at least 1."""
+        """The factor by which autocorrelation increases the variance of a slope: (1 + ρ)/(1 − ρ), at least 1."""
         return max(1.0, (1 + self.rho) / (1 - self.rho))
 
     @property

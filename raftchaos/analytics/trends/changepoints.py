@@ -1,7 +1,8 @@
-"""Finds the points where the level or slope of a series changed, as opposed to autocorrelated wandering.
+"""Finds the points where the level or slope of a series changed, as opposed to random drift of correlated noise.
 
-The noise is modeled as AR(1) with the lag-1 autocorrelation ρ and the standard deviation σ. A *change point* separates
-two *segments*, each of which follows its own straight line.
+The noise is modeled as a first-order autoregression, AR(1), with the lag-1 autocorrelation ρ and the standard deviation
+σ. *Whitening* removes this autocorrelation. A *change point* separates two *segments*, each of which follows its own
+straight line.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from raftchaos.analytics.trends.autocorrelation import MAX_RHO
 
 MIN_SEGMENT_LENGTH = 8
 _SEGMENT_PENALTY = 4.0
-"""The cost of a segment in units of log n: 2 for its line, 1 for its position, and 1 because ρ and σ are estimates."""
+"""The penalty per segment, in units of log n.
+
+It adds 2 for the line's parameters, 1 for the segment's position, and 1 because ρ and σ are only estimates.
+"""
 _MEDIAN_WINDOW = 9
 _CLIP_DEVIATIONS = 3.0
 """Readings are clipped at this many standard deviations from the running median."""
@@ -39,15 +43,15 @@ def change_points(values: Floats) -> list[int]:
     rho = robust_rho(values)
     whitened = values[1:] - rho * values[:-1]
     clipped = _clip_outliers(whitened)
-    # If most readings are equal, as with errors or a service that is down, the robust deviation is 0. The ordinary
-    # standard deviation is used then.
+    # The robust deviation is 0 if most readings are equal, as is common for error counts. Fall back to the ordinary
+    # standard deviation in that case.
     deviation = _robust_deviation(np.diff(clipped))
-    rounding = _ROUNDING_TOLERANCE * float(np.abs(values).max())
-    if deviation <= rounding:
+    rounding_error = _ROUNDING_TOLERANCE * float(np.abs(values).max())
+    if deviation <= rounding_error:
         deviation = float(np.std(np.diff(whitened)))
     # The difference of two independent values has twice their variance.
     deviation /= np.sqrt(2)
-    if deviation <= rounding:
+    if deviation <= rounding_error:
         return []
     points = _prune(
         values, [point + 1 for point in _optimal_partition(clipped / deviation, _SEGMENT_PENALTY * np.log(count))]
@@ -70,10 +74,10 @@ def _refine_position(values: Floats, point: int) -> int:
 
 
 def _prune(values: Floats, points: list[int]) -> list[int]:
-    """Remove change points by backward elimination, as long as that does not worsen the information criterion.
+    """Remove change points by backward elimination, as long as the information criterion does not get worse.
 
-    The criterion estimates ρ again for each set of points. This exposes apparent changes that are really the wandering
-    of a series with a higher ρ than first estimated.
+    The criterion estimates ρ again for each set of points. If ρ is higher than first estimated, some apparent changes
+    are only random drift, and this removes them.
     """
     best_criterion = _information_criterion(values, points)
     while points:
@@ -118,7 +122,8 @@ def _clip_outliers(values: Floats) -> Floats:
     """Clip the values that are far from the running median, like a Hampel filter."""
     from scipy.ndimage import median_filter
 
-    # The filter repeats the end values beyond the series. Smooth them, so that one last reading is not a new level.
+    # The filter pads the series by repeating its end values. Smooth these values first, so that a single extreme
+    # reading at the end does not look like a new level.
     smoothed_ends = values.copy()
     smoothed_ends[0] = np.median(values[:3])
     smoothed_ends[-1] = np.median(values[-3:])
@@ -153,8 +158,10 @@ def _optimal_partition(values: Floats, penalty: float) -> list[int]:
 
 def _line_costs(prefix_sums: list[Floats], starts: Any, end: int) -> Floats:
     """Return the sum of squared residuals of the least-squares line from each of `starts` to `end`."""
-    size, x, xx, y, xy, yy = (column[end] - column[starts] for column in prefix_sums)
-    centered_xx = xx - x * x / size
-    centered_xy = xy - x * y / size
-    explained = np.divide(centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12)
-    return np.asarray(np.maximum(0.0, yy - y * y / size - explained))
+    size, sum_x, sum_xx, sum_y, sum_xy, sum_yy = (column[end] - column[starts] for column in prefix_sums)
+    centered_xx = sum_xx - sum_x * sum_x / size
+    centered_xy = sum_xy - sum_x * sum_y / size
+    explained_squares = np.divide(
+        centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12
+    )
+    return np.asarray(np.maximum(0.0, sum_yy - sum_y * sum_y / size - explained_squares))

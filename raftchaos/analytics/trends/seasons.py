@@ -1,4 +1,4 @@
-"""Removes a season from a series without changing its trend or the evidence for it.
+"""Removes a season from a series without biasing its trend or the significance of that trend.
 
 A *season* is a pattern that repeats every `period` readings. Each repetition is a *cycle*, and a position within the
 cycle is a *phase*.
@@ -24,38 +24,41 @@ _HARMONICS = 3
 def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.bool_]]:
     """Return the seasonally adjusted readings, and a mask of the outliers among them. Both have the shape of `values`.
 
-    The season is estimated by STL, without the outliers: an event that happened in only one cycle is not part of the
-    season. A reading that is the only one at its phase says nothing about a trend and becomes NaN. The residuals about
-    the trend line are scaled up for the degrees of freedom that the season has used, so that tests for a trend keep
-    their error rate.
+    The season is estimated by STL (seasonal-trend decomposition using LOESS). Outliers are left out of that estimate,
+    because an event that happened in only one cycle is not part of the season. A reading is *paired* if another cycle
+    has a usable reading at the same phase. An unpaired reading says nothing about a trend, and becomes NaN.
+
+    Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. They
+    are scaled up to compensate, so that tests for a trend keep their error rate.
     """
     outliers = seasonal_outliers(detrended(values), period)
-    usable = np.isfinite(values) & ~outliers
+    is_usable = np.isfinite(values) & ~outliers
     phase = np.arange(len(values)) % period
-    paired = usable & (np.bincount(phase[usable], minlength=period) > 1)[phase]
-    if not paired.any():
+    is_paired = is_usable & (np.bincount(phase[is_usable], minlength=period) > 1)[phase]
+    if not is_paired.any():
         return values, outliers
     positions = np.arange(len(values), dtype=np.float64)
-    positions -= positions[paired].mean()
-    paired_values = np.where(paired, values, np.nan)
-    paired_positions = np.where(paired, positions, np.nan)
+    positions -= positions[is_paired].mean()
+    paired_values = np.where(is_paired, values, np.nan)
+    paired_positions = np.where(is_paired, positions, np.nan)
     within_phase_positions = paired_positions - seasonal_means(paired_positions, period)
     within_phase_squares = float(np.nansum(within_phase_positions**2))
-    # STL accepts no gaps. They get the values that a line and the means of their phases predict (Mundlak 1978).
-    line = float(np.nansum(within_phase_positions * paired_values)) / within_phase_squares * positions + np.nanmean(
-        paired_values
-    )
-    expected = line + seasonal_means(np.where(usable, values - line, np.nan), period)
-    adjusted = values - periodic_season(np.where(usable, values, expected), period)
-    line = np.polyval(np.polyfit(positions[paired], adjusted[paired], 1), positions)
+    # STL accepts no gaps, so fill each with the value of a line plus the mean of its phase (Mundlak 1978).
+    slope = float(np.nansum(within_phase_positions * paired_values)) / within_phase_squares
+    line = slope * positions + np.nanmean(paired_values)
+    expected = line + seasonal_means(np.where(is_usable, values - line, np.nan), period)
+    adjusted = values - periodic_season(np.where(is_usable, values, expected), period)
+    line = np.polyval(np.polyfit(positions[is_paired], adjusted[is_paired], 1), positions)
     residuals = adjusted - line
-    count = int(paired.sum())
+    count = int(is_paired.sum())
     variance_factor = (
-        count / (count - len(np.unique(phase[paired]))) * float(np.nansum(paired_positions**2)) / within_phase_squares
+        count
+        / (count - len(np.unique(phase[is_paired])))
+        * float(np.nansum(paired_positions**2))
+        / within_phase_squares
     )
-    return np.where(
-        outliers, line + residuals, np.where(paired, line + residuals * np.sqrt(variance_factor), np.nan)
-    ), outliers
+    rescaled = np.where(is_paired, line + residuals * np.sqrt(variance_factor), np.nan)
+    return np.where(outliers, line + residuals, rescaled), outliers
 
 
 def seasonal_outliers(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:

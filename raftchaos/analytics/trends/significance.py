@@ -1,4 +1,8 @@
-"""Tests for a linear trend under AR(1) errors: generalized least squares, Mann-Kendall, and a test for drift."""
+"""Tests for a linear trend: generalized least squares, Mann-Kendall, and a test for drift.
+
+All tests assume first-order autoregressive, or AR(1), errors with the lag-1 autocorrelation ρ. *Whitening* transforms
+readings so that their errors become independent.
+"""
 
 from __future__ import annotations
 
@@ -57,16 +61,14 @@ def least_squares(positions: Floats, values: Floats, level_shift: Floats | None 
     design = np.stack(columns, axis=1)
     residuals = _zero_if_rounding_error(values - design @ np.linalg.lstsq(design, values, rcond=None)[0], values)
     autocorrelation = estimate_autocorrelation(_expand_to_grid(positions, residuals))
-    white_design = whiten(design, positions, autocorrelation.rho)
-    white_values = whiten(values, positions, autocorrelation.rho)
-    inverse_gram = np.linalg.inv(white_design.T @ white_design)
-    coefficients = inverse_gram @ (white_design.T @ white_values)
-    variance = float(np.sum((white_values - white_design @ coefficients) ** 2)) / (len(values) - 2)
+    whitened_design = whiten(design, positions, autocorrelation.rho)
+    whitened_values = whiten(values, positions, autocorrelation.rho)
+    inverse_gram = np.linalg.inv(whitened_design.T @ whitened_design)
+    coefficients = inverse_gram @ (whitened_design.T @ whitened_values)
+    variance = float(np.sum((whitened_values - whitened_design @ coefficients) ** 2)) / (len(values) - 2)
     standard_error = float(np.sqrt(variance * inverse_gram[1, 1]))
-    slope = float(
-        _zero_if_rounding_error(coefficients[1] * (positions - positions[0]), values)[-1]
-        / (positions[-1] - positions[0])
-    )
+    fitted_change = _zero_if_rounding_error(coefficients[1] * (positions - positions[0]), values)[-1]
+    slope = float(fitted_change / (positions[-1] - positions[0]))
     margin = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * standard_error
     return SlopeTest(
         slope,
@@ -120,20 +122,17 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
 def drift_test(increments: Floats) -> SlopeTest:
     """Test whether the mean of a series' first differences, `increments`, differs from 0.
 
-    This suits series that behave like a random walk, such as a counter or a disk that fills. Their residuals from a
-    line are too correlated for a test, but their increments are not. The result's residuals are those of the
-    increments.
+    This suits a series that behaves like a random walk, such as a counter or the usage of a filling disk. The residuals
+    of such a series from a line are too correlated for a test, but its increments are not. In the result, `residuals`
+    are the increments minus their mean.
     """
     from scipy.stats import t
 
     slope = float(increments.mean())
     residuals = _zero_if_rounding_error(increments - slope, increments)
     # A strictly monotonic series has a trend, however correlated its increments are.
-    autocorrelation = (
-        Autocorrelation(0.0, len(increments))
-        if increments.min() * increments.max() > 0
-        else estimate_autocorrelation(residuals)
-    )
+    is_monotonic = increments.min() * increments.max() > 0
+    autocorrelation = Autocorrelation(0.0, len(increments)) if is_monotonic else estimate_autocorrelation(residuals)
     standard_error = float(np.std(residuals, ddof=2)) * float(
         np.sqrt(autocorrelation.variance_inflation / len(increments))
     )

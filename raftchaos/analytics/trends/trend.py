@@ -1,5 +1,9 @@
 """Finds the trend of a series: its direction, rate, confidence and change points.
 
+A *change point* is a reading at which the level or the slope changes, and a *level shift* is a jump to a new level. A
+*season* is a pattern that repeats, once per *cycle*. The *effective sample size* is the number of independent readings
+that would carry as much information as the correlated ones.
+
 Long series are downsampled first, which bounds the cost of the quadratic algorithms.
 """
 
@@ -36,7 +40,7 @@ VOLATILITY_THRESHOLD = 0.3
 _LEVEL_SHIFT_PENALTY = 4.0
 """The cost of a level shift in the information criterion, in units of log n. Change points have the same cost."""
 _DRIFT_SIGNIFICANCE_LEVEL = 1e-3
-"""The two-sided significance level of the drift test. It is stricter, since that test rejects more easily."""
+"""The two-sided significance level of the drift test. It is stricter, since that test finds trends more readily."""
 _OUTLIER_DEVIATIONS = 10.0
 _MAX_OUTLIER_FRACTION = 0.01
 _HEAVY_TAIL_KURTOSIS = 3.0
@@ -45,7 +49,7 @@ _HOUR = 3_600.0
 _DAY = 86_400.0
 _ROUNDING_TOLERANCE = 1e-9
 _MIN_SHIFT_VARIANCE_FRACTION = 0.3
-"""A level shift may hide a season if it explains this fraction of the variance left after fitting line and season."""
+"""A level shift is considered only if it explains this fraction of the variance that a line and a season leave."""
 _RATE_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
     (72, "a day", 24.0),
@@ -109,7 +113,8 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         if _excess_kurtosis(linear_fit.residuals) > _HEAVY_TAIL_KURTOSIS:
             test = "mannKendall"
         decisive_fit = rate_fit if test == "mannKendall" else linear_fit
-        # The slopes can disagree, for example for errors, where both readings of most pairs are 0.
+        # The two slopes can disagree. For error counts, for example, most readings are 0, and so is the Theil-Sen
+        # slope.
         if rate_fit.slope * linear_fit.slope <= 0:
             rate_fit = decisive_fit
 
@@ -132,8 +137,10 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
     level = float(np.median(np.abs(values)))
     direction, confidence = _classify(decisive_fit, level, abs(decisive_fit.slope) * float(positions[-1]))
     steps_per_hour = _HOUR / step
+    # After "<metric> went from ... to ...; apart from that ", the metric's name is not repeated.
+    subject = "it" if preamble.endswith("that ") else metric
     description = _describe_trend(
-        "it" if preamble.endswith("that ") else metric,
+        subject,
         direction,
         confidence,
         decisive_fit,
@@ -176,17 +183,18 @@ def _best_level_shift(
     best_squares = float(np.sum((values - line(times)) ** 2))
     indicator = None
     preamble = ""
-    # The shift must beat the line by its penalty in n log(squares).
+    # The information criterion is n log(squares) plus a penalty per shift. Convert that penalty into a factor, which
+    # the shift's sum of squares has to beat.
     best_squares *= float(len(values)) ** (-_LEVEL_SHIFT_PENALTY / len(values))
     temporary_shifts = [(change, later.at) for change, later in itertools.pairwise(changes)]
     for change, end in [*temporary_shifts, *((change, np.inf) for change in changes)]:
-        shifted = (times >= change.at) & (times < end)
-        if shifted.all() or not shifted.any():
+        is_shifted = (times >= change.at) & (times < end)
+        if is_shifted.all() or not is_shifted.any():
             continue
-        squares = sum(float(np.sum((values[side] - values[side].mean()) ** 2)) for side in (shifted, ~shifted))
+        squares = sum(float(np.sum((values[side] - values[side].mean()) ** 2)) for side in (is_shifted, ~is_shifted))
         if squares < best_squares:
             best_squares = squares
-            indicator = shifted.astype(np.float64)
+            indicator = is_shifted.astype(np.float64)
             duration_text = f" for {duration(end - change.at)}" if end < np.inf else ""
             preamble = f"{metric} went from {change.before:.4g} to {change.after:.4g}{duration_text}; apart from that "
     return indicator, preamble
@@ -198,11 +206,11 @@ def _remove_seasons(series: Series) -> _AdjustedSeries:
     A permanent level shift can hide a daily season or look like a weekly one. Seasons are therefore also detected with
     the shift removed, and the result with the better BIC is used.
     """
-    plain = _adjust(series, np.zeros(len(series)))
+    without_shift = _adjust(series, np.zeros(len(series)))
     if (shift := _permanent_shift(series)) is None:
-        return plain
+        return without_shift
     with_shift = _adjust(series, shift)
-    return with_shift if with_shift.periods and with_shift.criterion < plain.criterion else plain
+    return with_shift if with_shift.periods and with_shift.criterion < without_shift.criterion else without_shift
 
 
 def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
@@ -213,7 +221,7 @@ def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
     for period in periods:
         adjusted, period_outliers = without_season(adjusted, period)
         outliers |= period_outliers
-    values = downsample(series.times, adjusted + shift, series.step)[1]
+    _, values, _ = downsample(series.times, adjusted + shift, series.step)
     change_indices = change_points(values)
     squares = sum(
         float(np.sum((segment - segment.mean()) ** 2)) for segment in np.split(values, change_indices) if len(segment)
@@ -226,8 +234,9 @@ def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
 def _permanent_shift(series: Series) -> Floats | None:
     """Return the step function that best fits the residuals of a line and a daily season, or None if it is small.
 
-    The result has the shape (n,) and is 0 before the step. The line and the season are projected out of both the
-    readings and the step (the Frisch-Waugh-Lovell theorem). Suffix sums then evaluate all positions at once.
+    The result has the shape (n,) and is 0 before its jump. The line and the season are projected out of both the
+    readings and the step function (the Frisch-Waugh-Lovell theorem). Suffix sums then evaluate all positions of the
+    jump at once.
     """
     count = len(series)
     steps_per_day = round(_DAY / series.step)
@@ -246,7 +255,7 @@ def _permanent_shift(series: Series) -> Floats | None:
         return None
     residuals = residuals - line * (line @ residuals) / (line @ line)
 
-    # Compute the squared norm of a step at each position, after the season and the line are projected out of it.
+    # For each position of the jump, compute the squared norm of the step function after that projection.
     presence = np.zeros((math.ceil(count / period), period))
     presence.reshape(-1)[:count] = has_reading
     norm_terms = presence * (1 - (2 * suffix_sums(presence) - 1) / np.maximum(presence.sum(axis=0), 1))
@@ -255,13 +264,13 @@ def _permanent_shift(series: Series) -> Floats | None:
     heights = np.divide(
         suffix_sums(residuals), step_norms, out=np.zeros(count), where=step_norms > _ROUNDING_TOLERANCE * count
     )
-    explained = heights * suffix_sums(residuals)
-    if explained.max() <= _MIN_SHIFT_VARIANCE_FRACTION * float(residuals @ residuals):
+    explained_squares = heights * suffix_sums(residuals)
+    if explained_squares.max() <= _MIN_SHIFT_VARIANCE_FRACTION * float(residuals @ residuals):
         return None
-    # With two days of data, a step on either day fits equally well. The larger jump between readings breaks the tie.
+    # With two days of data, the same time on either day fits equally well. Prefer the one where the readings jump more.
     jumps = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))
-    best = int(np.argmax(explained / explained.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
-    return np.where(np.arange(count) >= best, heights[best], 0.0)
+    best_index = int(np.argmax(explained_squares / explained_squares.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
+    return np.where(np.arange(count) >= best_index, heights[best_index], 0.0)
 
 
 def _trend_since_last_change(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
@@ -315,7 +324,8 @@ def _classify(fit: SlopeTest, level: float, total_change: float) -> tuple[TrendD
     """
     if _is_inconclusive(fit):
         return "unknown", 0.0
-    # With thousands of readings, even a tiny slope is significant. Days always differ a little, so that is no trend.
+    # With thousands of readings, even a tiny slope is significant. Days always differ a little, so a trend must also be
+    # large compared with the spread of the residuals.
     spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.residuals - np.median(fit.residuals))))
     probability_rising = fit.probability_rising if total_change > MIN_CHANGE_DEVIATIONS * spread else 0.5
     if probability_rising > 1 - SIGNIFICANCE_LEVEL / 2:
@@ -365,7 +375,7 @@ def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int
     actually seen.
     """
     times, values, _ = downsample(series.times, adjusted, series.step)
-    seasons = downsample(series.times, series.values - adjusted, series.step)[1]
+    _, seasons, _ = downsample(series.times, series.values - adjusted, series.step)
     bounds = [0, *change_indices, len(values)]
     changes = []
     for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
@@ -388,7 +398,8 @@ def _outlier_note(values: Floats, residuals: Floats) -> str:
     if not count:
         return ""
     most_extreme = values[int(np.argmax(np.abs(residuals - np.median(residuals))))]
-    return f"; {count} reading{' is' if count == 1 else 's are'} far from the rest, such as {most_extreme:.7g}"
+    subject = "1 reading is" if count == 1 else f"{count} readings are"
+    return f"; {subject} far from the rest, such as {most_extreme:.7g}"
 
 
 def _untested_trend(metric: str, direction: TrendDirection, confidence: float, readings: int, sentence: str) -> Trend:
@@ -413,8 +424,8 @@ def _describe_trend(
     direction: TrendDirection,
     confidence: float,
     fit: SlopeTest,
-    per_hour: float,
-    seconds: float,
+    rate_per_hour: float,
+    series_seconds: float,
     *,
     is_seasonal: bool,
     is_mostly_zero: bool,
@@ -427,8 +438,10 @@ def _describe_trend(
         )
     confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
     if direction in ("increasing", "decreasing"):
-        unit, hours = next((unit, hours) for min_hours, unit, hours in _RATE_UNITS if seconds >= min_hours * _HOUR)
-        return f"{metric} is {direction} by {abs(per_hour) * hours:.3g} {unit} ({confidence_text})"
+        unit, hours = next(
+            (unit, hours) for min_hours, unit, hours in _RATE_UNITS if series_seconds >= min_hours * _HOUR
+        )
+        return f"{metric} is {direction} by {abs(rate_per_hour) * hours:.3g} {unit} ({confidence_text})"
     comparison = "less" if direction == "stable" else "more"
     qualifier = "apart from its seasons " if is_seasonal else ""
     variation = f"{qualifier}it varies by {comparison} than {100 * VOLATILITY_THRESHOLD:.0f} % of its median"
