@@ -388,7 +388,7 @@ class AdvancedAnalyticsEngine:
         if is_latest_affected or 3 * affected.sum() > len(affected):
             raise UsageError(
                 f"cannot forecast {metric}: faults affected {affected.sum()} of {len(affected)} minutes; "
-                "at most a third may be affected, and not the latest minute",
+                "a forecast needs at least two thirds of the minutes, including the latest one, to be free of faults",
                 hint="try again a few minutes after the last fault",
             )
         return masked

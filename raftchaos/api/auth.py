@@ -1,8 +1,10 @@
 """Authentication and role-based authorization of API requests.
 
+A *peer* is a running `raftchaos peer`, and a *caller* is the user, program or other peer that sends it a request.
+
 `Guard` wraps every handler. It identifies the caller by the user of a Unix socket, a bearer token or a TLS client
-certificate, checks the caller's role, and rejects addresses that fail to authenticate too often. It also protects
-against cross-site requests and DNS rebinding, and queues requests fairly between callers.
+certificate. It then checks the caller's role, and rejects addresses that fail to authenticate too often. It also
+protects against cross-site requests and DNS rebinding. Finally, its *fair queue* shares the CPU time among callers.
 """
 
 from __future__ import annotations
@@ -35,7 +37,8 @@ from raftchaos.model.state.roles import Role
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-_MAX_FAILURES_PER_MINUTE: Final = 20  # Failed authentications of one address, after which it receives TooManyFailures.
+# After this many failed authentications, an address gets TooManyFailures.
+_MAX_FAILURES_PER_MINUTE: Final = 20
 _PEER_CREDENTIALS: Final = struct.Struct("3i")  # struct ucred: pid, uid, gid.
 _MAX_QUOTED_HOST_CHARS: Final = 200
 _HOST_CACHE_SIZE: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
@@ -56,7 +59,10 @@ class ListenerPolicy:
 
 
 def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> bool:
-    """Return whether the caller's token is still listed and unexpired, or the calling peer is still a member."""
+    """Return whether the caller's credentials are still valid.
+
+    A token must be neither revoked nor expired. A calling peer must still be a member of the cluster.
+    """
     if caller.token:
         token = state.access.tokens.get(caller.token)
         return token is not None and token.expires_ms > clock.wall() * 1000
@@ -78,7 +84,7 @@ def check_same_origin(request: web.Request, hosts: Set[str]) -> None:
     if not (host in hosts or host == "localhost" or _is_address(host)):
         raise Forbidden(
             f"the Host header {host[:_MAX_QUOTED_HOST_CHARS]!r} is not a name of this peer",
-            hint="connect to the peer's IP address, or name this host with --advertise",
+            hint="connect to the peer's IP address, or start the peer with this host name in --advertise",
         )
     origin = request.headers.get("Origin")
     if origin is not None and _netloc_of(origin) != request.headers.get("Host", "").lower():
@@ -97,7 +103,10 @@ class Guard:
         policy: ListenerPolicy,
         on_authenticated: Callable[[web.Request, str], None],
     ) -> None:
-        """Create a guard that calls `on_authenticated` with each authenticated request and its caller's key."""
+        """Create a guard.
+
+        `on_authenticated` is called with each authenticated request and the key that identifies its caller.
+        """
         self._on_authenticated = on_authenticated
         self._fair_queue = fair_queue
         self._services = services
@@ -107,10 +116,10 @@ class Guard:
         self._hosts = policy.hosts | {services.name}
         self._networks = [ipaddress.ip_network(text, strict=False) for text in policy.metrics_allow]
 
-    def protect(self, role: Role, handler: Handler, *, scraped: bool = False) -> Handler:
+    def protect(self, role: Role, handler: Handler, *, allows_metrics_scrapers: bool = False) -> Handler:
         """Return a handler that admits only callers with at least the given role.
 
-        With `scraped`, it also admits any request from the networks in `ListenerPolicy.metrics_allow`.
+        With `allows_metrics_scrapers`, it also admits any request from the networks in `ListenerPolicy.metrics_allow`.
         """
 
         async def protected_handler(request: web.Request) -> web.StreamResponse:
@@ -118,15 +127,17 @@ class Guard:
             caller = self._authenticate(request)
             if caller is not None:
                 self._on_authenticated(request, caller.key)
-            if not (role is Role.OPEN or (scraped and self._may_scrape(request))):
+            needs_no_credentials = role is Role.OPEN or (allows_metrics_scrapers and self._may_scrape(request))
+            if not needs_no_credentials:
                 self._check_role(request, caller, role)
             context_token = CALLER.set(caller)
             try:
                 skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller)
                 if skips_queue:
                     return await handler(request)
-                return await self._fair_queue.run(caller.key if caller else request.remote or "", handler(request))
-            except Unauthenticated as error:  # An invalid proof of a join token counts as a failed authentication.
+                queue_key = caller.key if caller else (request.remote or "")
+                return await self._fair_queue.run(queue_key, handler(request))
+            except Unauthenticated as error:  # The join handler raises this for a wrong join token. Count it too.
                 if not self._policy.local:
                     self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
                 raise
@@ -160,7 +171,7 @@ class Guard:
     def _caller_from_socket(self, request: web.Request) -> Caller:
         sock = request.transport.get_extra_info("socket") if request.transport is not None else None
         if sock is None:
-            raise Unauthenticated("the connection is gone")
+            raise Unauthenticated("the connection was closed before the caller could be identified")
         credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
         _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
         if uid not in (0, os.geteuid()):
@@ -230,10 +241,12 @@ class Guard:
 def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     """Return whether the request bypasses the fair queue.
 
-    Operators bypass it, since they could halt the whole cluster anyway. Reads by other peers are queued, because a peer
-    reads on behalf of its own callers, who may have sent their request to every peer.
+    Callers with at least the operator role bypass the queue, since they could stop all experiments anyway. The
+    exception is a read by another peer. A peer reads on behalf of its own callers, who may have sent their request to
+    every peer.
     """
-    return caller.allows(Role.OPERATOR) and not (caller.auth_method == CERTIFICATE and request.method == "GET")
+    is_read_by_peer = caller.auth_method == CERTIFICATE and request.method == "GET"
+    return caller.allows(Role.OPERATOR) and not is_read_by_peer
 
 
 _is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)

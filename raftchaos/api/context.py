@@ -1,4 +1,8 @@
-"""The context that every handler receives, and helpers to read the state, await writes and build responses."""
+"""The context that every handler receives, and helpers to read the state, await writes and build responses.
+
+A *peer* is a running `raftchaos peer`, which holds a copy of the cluster's replicated state. The *envelope* of a
+response gives the Raft index of that copy, and says whether the copy may be stale.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from raftchaos.http_server.validator_pool import ValidatorPool
 T = TypeVar("T")
 
 CATCH_UP_TIMEOUT_SECONDS = 1.0
-"""The longest time that a read waits for an index that its caller has seen at another peer."""
+"""The longest time that a read waits for this peer to reach a Raft index that the caller has seen elsewhere."""
 CATCH_UP_POLL_SECONDS = 0.02
 
 MAX_RAFT_INDEX = 2**62
@@ -36,7 +40,7 @@ class Context:
     services: PeerServices
     clock: Clock
     stream_slots: SlotPool = field(default_factory=SlotPool)
-    """The slots that limit the number of open event streams."""
+    """Limits the number of open event streams: each stream holds one slot of the pool."""
     backups_in_progress: int = 0
     validator_pool: ValidatorPool = field(default_factory=ValidatorPool)
     """Parses and validates the documents that callers submit."""
@@ -45,7 +49,7 @@ class Context:
 
     @property
     def envelope_after_write(self) -> EnvelopeFields:
-        """The metadata for the response to a write: the applied Raft index, which already covers that write."""
+        """The envelope for the response to a write: the applied Raft index, which already covers that write."""
         return {"index": self.services.applied_index}
 
     def now_ms(self) -> int:
@@ -83,15 +87,16 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
     stale_reason = staleness_reason(services.status())
     if services.applied_index < min_index:
         stale_reason = (
-            stale_reason or f"this peer is at index {services.applied_index}, the caller has seen {min_index}"
+            stale_reason or f"this peer is at index {services.applied_index}, but the caller has seen {min_index}"
         )
     return StateRead(services.state, envelope(services.applied_index, stale_reason))
 
 
 async def await_write(context: Context, write: Awaitable[T]) -> T:
-    """Return the result of a write, and name the missing peers if it fails with NoQuorum.
+    """Return the result of a write. If it raises NoQuorum, add the names of the unreachable peers to the error.
 
-    `PeerServices` already limits the duration of a write. A second timer here would add about 5% to its cost.
+    There is no timeout here, because `PeerServices` already limits the duration of a write. A second timer would make
+    each write about 5% more expensive.
     """
     try:
         return await write

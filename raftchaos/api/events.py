@@ -1,9 +1,11 @@
 """The stream of cluster events.
 
-`EventFeed` lets any number of readers follow the peer's event log, each at its own pace. The log is bounded, so a
-reader that falls behind receives a *gap*, which gives the range of events that it has missed.
+`EventFeed` lets any number of readers follow this process's event log, each at its own pace. The log is bounded, so a
+reader that falls behind receives a *gap*, which gives the range of events that the reader has missed.
 
-The handler `events` sends the feed to HTTP clients as server-sent events.
+The handler `events` sends the feed to HTTP clients as server-sent events. An event's id is the Raft index that produced
+the event, plus the event's number within that index. Ids are therefore the same at every *peer* (member of the
+cluster).
 """
 
 from __future__ import annotations
@@ -68,7 +70,8 @@ class EventFeed:
                 if self._closed or position < EventId(*self._log.last_dropped_position):
                     break  # If the log has dropped the next events, the outer loop reports the gap.
             else:
-                if changed is self._changed:
+                was_woken_meanwhile = changed is not self._changed  # `_wake_readers` replaces `_changed`.
+                if not was_woken_meanwhile:
                     await changed.wait()
 
     def _wake_readers(self, event: Event | None = None) -> None:
@@ -135,9 +138,9 @@ async def _stream_chunks(
                 next_event = asyncio.ensure_future(anext(source))
             futures: set[asyncio.Future[Any]] = {next_event, closing}
             await asyncio.wait(futures, timeout=IDLE_CHECK_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
-            if closing.done() or not (
-                caller is None or has_valid_credentials(caller, context.services.state, context.clock)
-            ):
+            if closing.done():
+                return
+            if caller is not None and not has_valid_credentials(caller, context.services.state, context.clock):
                 return
             if next_event.done():
                 try:

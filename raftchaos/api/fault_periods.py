@@ -1,4 +1,8 @@
-"""The periods in which the faults of tasks were active, for the analysis of their impact."""
+"""The periods in which the faults of tasks were active, for the analysis of their impact.
+
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A run is *granted* when the leader
+allows it to inject its faults, and *active* once it has done so.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +21,9 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
         Refused: No fault of the task is known to have been active.
     """
     runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
-    if not runs and "runs" in (task.shed or ()) and task.started_ms:
-        # The summary of the task omits the runs because there were too many.
+    omitted_details = task.shed or ()
+    if not runs and "runs" in omitted_details and task.started_ms:
+        # The stored summary omits the runs because there were too many, so use the times of the whole task.
         return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000
     if not runs:
         raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")
@@ -32,7 +37,7 @@ def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: in
     `since` and the periods are in seconds since the epoch.
     """
     periods = []
-    # Finished tasks are visited from the newest to the oldest.
+    # Visit the unfinished tasks first, then the finished ones from newest to oldest, so that the loop can stop early.
     for other_task in [*state.tasks, *reversed(state.finished_tasks)]:
         view = find_task(state, other_task, now_ms)
         if view.ended_ms and view.ended_ms / 1000 < since:

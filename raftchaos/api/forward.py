@@ -1,4 +1,7 @@
-"""Forwarding of requests that only the peer of one node can serve, such as those about its proxies."""
+"""Forwarding of requests that only one node can serve, such as requests about that node's proxies.
+
+Each node is served by its own *peer*, a running `raftchaos peer`.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,10 @@ def forward_to_node(handler: RouteHandler) -> RouteHandler:
         if node not in services.state.nodes:
             raise node_not_found(node)
         if _FORWARDED_PARAMETER in request.query:
-            raise Unreachable(f"the address of {node} leads to {services.name}", hint=f"start {node} with --advertise")
+            raise Unreachable(
+                f"the address of {node} leads to {services.name} instead",
+                hint=f"start {node} with --advertise and its own address",
+            )
         return web.json_response(body=await services.peers.forward(node, request.method, target, body))
 
     return handle_or_forward

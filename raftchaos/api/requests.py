@@ -18,7 +18,7 @@ from raftchaos.model.schema.errors import format_value, spelling_hint
 B = TypeVar("B", bound=ApiRequestBody)
 
 JSON_MEDIA_TYPE: Final = "application/json"
-_MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is not even converted.
+_MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is rejected without being parsed.
 
 
 async def parse_body(request: web.Request, body_type: type[B]) -> B:

@@ -1,4 +1,7 @@
-"""The table of all routes of the API, with the role that each requires and the descriptions of its parameters."""
+"""The table of all routes of the API, with the role that each requires and the descriptions of its parameters.
+
+A *peer* is the running `raftchaos peer` that serves the API for its node. A *task* is an accepted experiment.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,8 @@ PREFIX: Final = "/api/v1"
 # ---- Descriptions of query parameters, for the OpenAPI document
 
 _CONSISTENCY_QUERY: Final = {
-    "consistency": "`strong` waits for everything that was committed before the request; 503 without a majority",
+    "consistency": "`strong`: the response reflects every write that was committed before the request; "
+    "fails with 503 if the cluster has no majority",
     "atLeast": "a Raft index that the caller has seen; the peer waits up to a second to reach it",
 }
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
@@ -71,7 +75,7 @@ _REPORT_QUERY: Final = {
     **_CONSISTENCY_QUERY,
 }
 _RECORD_QUERY: Final = {
-    "asked": "true: include the task's entries in the replicated log",
+    "asked": "true: also include the task itself, with its experiment and its runs",
     "until": "for a running task: include data up to this time, in milliseconds since 1970-01-01 UTC",
     **_CONSISTENCY_QUERY,
 }

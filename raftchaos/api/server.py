@@ -1,4 +1,4 @@
-"""The HTTP server that serves a peer's API over TCP and over a Unix socket."""
+"""The HTTP server that serves the API of a *peer* (a running `raftchaos peer`) over TCP and over a Unix socket."""
 
 from __future__ import annotations
 
@@ -58,7 +58,8 @@ class ApiServer:
         """
         temporary_path = path.with_suffix(".new")  # The final path appears only once the socket listens.
         try:
-            temporary_path.unlink(missing_ok=True)  # A peer that was killed here may have left the file.
+            # A peer that was killed during this step may have left the file.
+            temporary_path.unlink(missing_ok=True)
             await self._create_listener(policy).listen_unix(temporary_path)
             publish_socket(temporary_path, path)
             self._socket_path = path
@@ -70,7 +71,8 @@ class ApiServer:
     async def stop(self) -> None:
         """End the event streams, give requests in progress a few seconds to finish, and close all listeners."""
         self._context.closing.set()
-        # Remove the socket before closing the port, because the next peer on that port creates one of the same name.
+        # Remove the socket file before closing the port. Once the port is free, another peer may take it and create a
+        # socket file of the same name, which must not be removed.
         if self._socket_path is not None:
             unpublish_socket(self._socket_path)
             self._socket_path = None
@@ -86,15 +88,18 @@ class ApiServer:
         )
         for route in ROUTES:
             handler = guard.protect(
-                route.role, partial(route.handler, self._context), scraped=route.allows_metrics_scrapers
+                route.role,
+                partial(route.handler, self._context),
+                allows_metrics_scrapers=route.allows_metrics_scrapers,
             )
-            # aiohttp's default pattern excludes braces, but a metric's labels are written in them.
+            # aiohttp's default pattern for a path parameter excludes braces, but a metric name such as
+            # `errors{node="n1"}` contains them. Accept everything except a slash instead.
             listener.router.add_route(route.method, route.path.replace("}", ":[^/]+}"), handler)
         return listener
 
 
 def listen_error(address: str, service: str, option: str, error: OSError) -> HostEnvironmentError:
-    """Return the error for a service that cannot listen at the address from a command-line option."""
+    """Return the error for a `service` that cannot listen at `address`, which the command-line `option` sets."""
     reason = _LISTEN_ERROR_REASONS.get(error.errno or 0) or error.strerror or str(error)
     return HostEnvironmentError(
         f"cannot listen on {address} for {service}: {reason}",

@@ -1,8 +1,11 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
-The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both become
-a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs. A summary has a size limit, and its field `shed`
-lists the details that were dropped to meet it.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that
+searches for weak spots by trying sets of faults.
+
+The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Either
+becomes a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs. A summary has a size limit. The details
+that were dropped to meet the limit are listed in its `omitted_details`, which the API calls `shed`.
 """
 
 from __future__ import annotations
@@ -62,7 +65,11 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
 
 
 def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, now_ms: int) -> TaskView:
-    """Return the view of a finished task. `submission`, the full task from a node's record, adds omitted details."""
+    """Return the view of a finished task.
+
+    `submission` is the complete task as a node recorded it, if available. It supplies the details that the summary
+    omits.
+    """
     if submission is None:
         return _summary_view(summary, now_ms)
     task = submission.task
@@ -106,16 +113,16 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
 
 
 def _ordered_task_ids(state: ClusterState) -> list[str]:
-    unfinished = sorted(state.tasks.values(), key=lambda task: (-task.submitted_ms, task.id))
-    return [*(task.id for task in unfinished), *reversed(state.finished_tasks)]
+    unfinished_tasks = sorted(state.tasks.values(), key=lambda task: (-task.submitted_ms, task.id))
+    return [*(task.id for task in unfinished_tasks), *reversed(state.finished_tasks)]
 
 
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
     for task, task_runs in runs.items():
-        unfinished = state.tasks.get(task)
+        unfinished_task = state.tasks.get(task)
         yield (
-            _unfinished_row(unfinished, task_runs, now_ms)
-            if unfinished
+            _unfinished_row(unfinished_task, task_runs, now_ms)
+            if unfinished_task
             else _summary_row(decode_summary(state.finished_tasks[task]))
         )
 
@@ -149,8 +156,9 @@ def _with_exploration(view: TaskView, exploration: Exploration | None, findings:
     if exploration is None:
         return view
     if exploration.is_sequential:
-        # Hide the runs of nodes that have none of the fault set's proxies. They did not take part, and showing them
-        # would suggest that a condition had failed.
+        # In a sequential exploration, each step applies one set of faults to certain proxies. Hide the runs on nodes
+        # that have none of those proxies. These runs were skipped, and would wrongly suggest that a `when` condition
+        # had failed.
         steps = tuple(
             replace(step, runs=tuple(run for run in step.runs if run.reason != run_reasons.CONDITION_FALSE))
             for step in view.steps
@@ -193,6 +201,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
 
 def _summary_row(task: FinishedTask) -> TaskRow:
     started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
+    # A run with `granted_ms` was allowed to start.
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
     steps_omitted = "steps" in task.omitted_details  # Without all steps, their count is unknown.
     return TaskRow(
@@ -237,6 +246,7 @@ def reason_view(reason: AnyReason) -> ReasonView:
 
 
 def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
+    """Return what the task observed about the service. `broken`, `unknown` and `survived` hold sentences for users."""
     return ServiceOutcome(
         clients=describe(evaluation.client_summary),
         recovered_ms=evaluation.recovered_ms,
@@ -252,6 +262,7 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
 
 
 def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
+    """Return the point of the experiment at which the service broke, if that is known."""
     return convert(evaluation.breach, BreachPoint | None, from_attributes=True)
 
 

@@ -1,11 +1,14 @@
-"""Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects."""
+"""Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects.
+
+A *peer* is the running `raftchaos peer` of a node. A *task* is an accepted experiment, and a *run* is one step of a
+task on one node. A *halt* is an emergency stop. An *observer* is a member that receives the Raft log but does not vote.
+"""
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Iterator, Mapping
 from typing import TypedDict
-
 
 from raftchaos._version import VERSION
 from raftchaos.core.fsm.results import join_names
@@ -50,7 +53,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
     replica = services.status()
     state = services.state
     health = services.health()
-    # The effects of one experiment must not count against the next.
+    # Leave out what injected faults explain, so that the effects of one experiment do not block the next.
     score = services.health_score(unexplained=True)
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
@@ -106,7 +109,8 @@ def _unsafe_reasons(
         yield "this peer has not caught up with the cluster yet"
     if halted:
         yield "a halt is in force"
-    if has_quorum:  # Without a quorum the state is outdated, since nodes then revert their faults.
+    # Without a quorum, nodes revert their faults but cannot record that, so the state is outdated.
+    if has_quorum:
         yield from _ongoing_disruptions(state, nodes_with_faults)
     if score is not None and score.score is not None and score.score < MIN_HEALTHY_SCORE:
         yield f"the health of {score.target} is {score.score:.0f} of 100"
@@ -118,7 +122,8 @@ def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> I
     if failed_nodes:
         yield f"failed: {join_names(failed_nodes)}"
     if state.tasks:
-        yield f"{len(state.tasks)} experiment{' is' if len(state.tasks) == 1 else 's are'} under way"
+        subject = "1 experiment is" if len(state.tasks) == 1 else f"{len(state.tasks)} experiments are"
+        yield f"{subject} under way"
     if nodes_with_faults:
         yield f"faults are active at {join_names(nodes_with_faults)}"
 
@@ -126,9 +131,12 @@ def _ongoing_disruptions(state: ClusterState, nodes_with_faults: list[str]) -> I
 def node_counts(state: ClusterState) -> NodeCounts:
     """Return the number of nodes with each status."""
     statuses = [node.status for node in state.nodes.values()]
-    drained = sum(node.drained for node in state.nodes.values())
     return NodeCounts(
-        len(statuses), drained, *map(statuses.count, (NodeStatus.ACTIVE, NodeStatus.DEGRADED, NodeStatus.FAILED))
+        total=len(statuses),
+        drained=sum(node.drained for node in state.nodes.values()),
+        active=statuses.count(NodeStatus.ACTIVE),
+        degraded=statuses.count(NodeStatus.DEGRADED),
+        failed=statuses.count(NodeStatus.FAILED),
     )
 
 
@@ -192,7 +200,7 @@ def _node_view(
         role=role,
         leader=name == replica.leader,
         voter=name in quorum.voters,
-        # An observer is connected only to the leader, which marks it as failed when it is silent.
+        # Only the leader is connected to an observer, and marks it as failed when it stops responding.
         reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
         behind=0 if name == replica.leader else replication_lag.get(name),
         live_runs=tuple(live_runs),

@@ -4,6 +4,9 @@
         task = await client.submit(document)
         view = await client.wait(task.id)
 
+A *peer* is a running `raftchaos peer`, and a *node* is its entry in the cluster's registry. A *task* is an accepted
+experiment, and a *run* is one step of a task on one node. A *halt* is an emergency stop that reverts all faults.
+
 Any peer can serve any request, so the client fails over from one peer to the next, starting with the one that responded
 last. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes are idempotent.
 
@@ -106,7 +109,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     @property
     def stale(self) -> str:
         """The reason why the latest response may be out of date, or "" if it is current."""
-        return self._transport.stale
+        return self._transport.stale_reason
 
     # ---- Cluster and nodes
 
@@ -136,7 +139,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         return await self._post(f"/nodes/{path_segment(name)}/undrain", NodeView)
 
     async def promote(self, name: str) -> NodeView:
-        """Promote an observer to a voter and return it. Raise Refused if there are already enough voters."""
+        """Promote an observer (a non-voting member) to a voter, and return the node.
+
+        Raise Refused if there are already enough voters.
+        """
         return await self._post(
             f"/nodes/{path_segment(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS
         )
@@ -146,7 +152,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         await self._delete(f"/nodes/{path_segment(name)}", RemovalAnswer, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def join(self, body: JoinBody) -> JoinAnswer:
-        """Add a new peer to the cluster. Raise Conflict if its name belongs to another data directory."""
+        """Add a new peer to the cluster. Raise Conflict if a peer with another data directory already has that name."""
         return await self._post("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def metrics(self, *, peer: str | None = None) -> str:
@@ -160,10 +166,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         Args:
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
-        query = {"consistency": "strong"} if strong else {"atLeast": str(self._transport.index)}
+        query = {"consistency": "strong"} if strong else {"atLeast": str(self._transport.highest_seen_index)}
         request = ApiRequest("GET", f"{PREFIX}/backup", query, raw=True)
         data: bytes = await self._transport.call(
-            request, attempt=BACKUP_TIMEOUT_SECONDS, timeout=BACKUP_TIMEOUT_SECONDS
+            request, attempt_timeout=BACKUP_TIMEOUT_SECONDS, timeout=BACKUP_TIMEOUT_SECONDS
         )
         return data
 
@@ -185,7 +191,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             await self.status()
         request = ApiRequest(method, target, body=body, relayed=True)
         reply: RelayedResponse = await self._transport.call(
-            request, attempt=MEMBERSHIP_TIMEOUT_SECONDS, timeout=MEMBERSHIP_TIMEOUT_SECONDS
+            request, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS, timeout=MEMBERSHIP_TIMEOUT_SECONDS
         )
         self._last_relayed_at = loop.time()
         return reply
@@ -213,8 +219,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         acknowledgments = [response for response in outcomes if isinstance(response, HaltAnswer)]
         if not acknowledgments:
             raise next(error for error in outcomes if isinstance(error, BaseException))
+        # `told` names the nodes that the halt has reached, and `logged` says whether it is in the Raft log.
         notified_nodes = sorted({name for response in acknowledgments for name in response.told})
-        return HaltAnswer(body.id, any(response.logged for response in acknowledgments), tuple(notified_nodes))
+        is_logged = any(response.logged for response in acknowledgments)
+        return HaltAnswer(body.id, is_logged, tuple(notified_nodes))
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeAnswer:
         """Lift the given halts, or all of them. This needs a quorum."""
@@ -225,12 +233,13 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         return (await self._get("/faults", FaultTypes)).faults
 
     async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[ObservedFault, ...]:
-        """Return the faults that are actually active on a machine, compared with its undo journal.
+        """Return the faults that are actually active on a machine, compared with those recorded in its undo journal.
 
         Args:
             peer: The peer to query. The default is the first of the client's peers.
             node: The node whose faults to return. The contacted peer forwards the request to that node.
         """
+        # With `node`, any peer can forward the request. Otherwise the result depends on the peer, so do not fail over.
         target_peer = peer or (None if node else self.peers[0])
         return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults
 

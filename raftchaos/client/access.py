@@ -26,7 +26,10 @@ class AccessCalls(ClientBase):
     async def audit(
         self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: int | None = None, peer: str | None = None
     ) -> AuditTrail:
-        """Return lines of a peer's audit trail, oldest first: those after the index `after`, or else the newest."""
+        """Return lines of a peer's audit trail, oldest first.
+
+        With `after`, return the lines after that Raft index. Otherwise return the newest lines.
+        """
         query = {"limit": str(limit)} | ({} if after is None else {"after": str(after)})
         return await self._get("/audit", AuditTrail, query, peer=peer)
 
@@ -49,7 +52,10 @@ class AccessCalls(ClientBase):
         return await self._post("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
 
     async def create_join_token(self, *, seconds: float | None = None, single: bool = False) -> IssuedToken:
-        """Create a token with which new peers can join the cluster."""
+        """Create a token with which new peers can join the cluster.
+
+        `seconds` is the token's lifetime. With `single`, only one peer can use the token.
+        """
         return await self._post("/tokens/join", IssuedToken, JoinTokenBody(seconds, single))
 
     async def revoke_token(self, token: str) -> str:

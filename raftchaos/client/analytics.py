@@ -1,4 +1,7 @@
-"""The client's methods that query the metrics recorded by a peer's analytics process (the analyst)."""
+"""The client's methods that query the *analyst*, the child process that records and analyzes a peer's metrics.
+
+A *peer* is a running `raftchaos peer`, and a *task* is an accepted experiment.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,8 @@ _QUERY_TIMEOUT_SECONDS = limits.ANALYST_QUERY_TIMEOUT + 1.0
 class AnalyticsCalls(ClientBase):
     """The analytics methods of `Client`.
 
-    Each peer has its own recording. A method queries `peer`, or else the first peer that responds. Times are in seconds
-    since the epoch.
+    Each peer records its own metrics. A method queries `peer`, or else the first peer that responds. Times are in
+    seconds since the epoch.
     """
 
     async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
@@ -50,7 +53,7 @@ class AnalyticsCalls(ClientBase):
         *,
         peer: str | None = None,
     ) -> SeriesAnswer:
-        """Return the recorded values of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
+        """Return the recorded values of a metric. An unknown metric raises NotFound, which lists the known ones."""
         query = {"start": start, "end": end, "stepSeconds": step}
         return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesAnswer, query, peer)
 
@@ -62,7 +65,7 @@ class AnalyticsCalls(ClientBase):
         *,
         peer: str | None = None,
     ) -> TrendAnswer:
-        """Return the trend of a metric. Raise NotFound, which lists the metrics, for an unknown name."""
+        """Return the trend of a metric. An unknown metric raises NotFound, which lists the known ones."""
         query = {"start": start, "end": end}
         return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendAnswer, query, peer)
 
@@ -127,5 +130,7 @@ class AnalyticsCalls(ClientBase):
         parameters = {key: str(value) for key, value in query.items() if value is not None}
         request = ApiRequest("GET", PREFIX + path, parameters, response_type=response_type)
         timeout = max(self._transport.timeout, _QUERY_TIMEOUT_SECONDS)
-        response: R = await self._transport.call(request, peer=peer, attempt=_QUERY_TIMEOUT_SECONDS, timeout=timeout)
+        response: R = await self._transport.call(
+            request, peer=peer, attempt_timeout=_QUERY_TIMEOUT_SECONDS, timeout=timeout
+        )
         return response

@@ -1,4 +1,7 @@
-"""The base class of the client's mixins, with helpers for typed GET, POST and DELETE requests."""
+"""The base class of the client's mixins, with helpers for typed GET, POST and DELETE requests.
+
+The client talks to several *peers*, the raftchaos processes that form the cluster, and fails over between them.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ READ_TIMEOUT_SECONDS = 2.5  # Per peer. Even a linearizable read takes at most t
 
 
 def path_segment(name: str) -> str:
-    """Escape a name for use as one segment of a URL path."""
+    """Escape a name for use as one segment of a URL path. An empty name becomes "-", so that the segment remains."""
     return quote(name, safe="") or "-"
 
 
@@ -60,15 +63,15 @@ class ClientBase:
         Args:
             params: The query parameters. Empty ones are omitted.
             strong: Whether to read linearizably.
-            fresh: Whether to ask for a state at least as new as any that this client has seen (monotonic reads).
+            fresh: Whether the response must be at least as recent as every earlier response (monotonic reads).
         """
         query = {key: value for key, value in (params or {}).items() if value}
         if strong:
             query["consistency"] = "strong"
-        if fresh and self._transport.index:
-            query["atLeast"] = str(self._transport.index)
+        if fresh and self._transport.highest_seen_index:
+            query["atLeast"] = str(self._transport.highest_seen_index)
         request = ApiRequest("GET", PREFIX + path, query, response_type=response_type)
-        response: A = await self._transport.call(request, peer=peer, attempt=READ_TIMEOUT_SECONDS)
+        response: A = await self._transport.call(request, peer=peer, attempt_timeout=READ_TIMEOUT_SECONDS)
         return response
 
     async def _post(
@@ -103,5 +106,5 @@ class ClientBase:
             await self._get("/status", ClusterStatus)
         timeout = max(self._transport.timeout, attempt_timeout or 0.0)
         return await self._transport.call(
-            request, peer=peer, attempt=attempt_timeout or ATTEMPT_TIMEOUT_SECONDS, timeout=timeout
+            request, peer=peer, attempt_timeout=attempt_timeout or ATTEMPT_TIMEOUT_SECONDS, timeout=timeout
         )

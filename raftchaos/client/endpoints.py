@@ -1,7 +1,7 @@
-"""The client's credentials, and the choice of how to reach a peer.
+"""The client's credentials, and the choice of how to reach a peer (a running `raftchaos peer`).
 
-A client with credentials uses TLS. A client without them uses the Unix socket of a peer that the same user runs on this
-machine. Plain HTTP is only for peers that run with `--insecure`.
+A client with credentials uses TLS. A client without credentials uses the Unix socket of a peer that the same user runs
+on this machine. Plain HTTP is only for peers that run with `--insecure`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class NotSentError(RaftchaosError):
 
 
 class Credentials(Struct, frozen=True):
-    """The identity of a caller, and of the cluster that it expects. Secrets are sent only to that cluster."""
+    """The identity of the caller, and the identity of the cluster to connect to. Secrets go only to that cluster."""
 
     token: str = ""
     fingerprint: str = ""
@@ -42,12 +42,14 @@ class Credentials(Struct, frozen=True):
     context: ssl.SSLContext | None = None
     """A complete TLS context that replaces the settings above. Peers use it to call each other."""
     socket: Path | None = None
-    """The only Unix socket to use, for the user who runs the peer."""
+    """If set, connect only through this Unix socket. Only the user who runs the peer can do so."""
     insecure: bool = False
     """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
 
     def __repr__(self) -> str:
-        return f"Credentials({'a token' if self.token else self.certificate or self.socket or 'a context'})"
+        if self.token:
+            return "Credentials(a token)"  # The token is a secret.
+        return f"Credentials({self.certificate or self.socket or 'a context'})"
 
     @classmethod
     def of(cls, text: str, authorities: str = "") -> Credentials:
@@ -70,7 +72,7 @@ class Credentials(Struct, frozen=True):
 
 
 class EndpointResolver:
-    """A resolver from a peer's address to the endpoint that the client's credentials allow."""
+    """Chooses how to connect to a peer's address, given the client's credentials."""
 
     def __init__(self, credentials: Credentials | None) -> None:
         self._credentials = credentials
@@ -91,7 +93,7 @@ class EndpointResolver:
         if socket is None and credentials is None:
             if was_killed(address):
                 raise NotSentError(
-                    f"{address}: your peer was killed; start it again: `raftchaos peer`, with its --config"
+                    f"{address}: your peer was killed; start it again with `raftchaos peer` and the same --config"
                 )
             host, port = parse_address(address)
             is_local = is_loopback(host)
@@ -99,13 +101,13 @@ class EndpointResolver:
             local_peers = local_peer_addresses() if is_local else []
             nearest = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
             suggestion = f"your peer is at {nearest}" if nearest else None
-            details = {"meant": nearest} if nearest else {}
+            details = {"meant": nearest} if nearest else {}  # The address that the user probably meant.
             if is_local and not await _is_listening(address):
                 raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
             raise NotSentError(
-                f"{address} is not a peer of this user, and there is no login for it",
+                f"you do not run a peer at {address}, and you have not logged in to that address",
                 hint=suggestion
-                or f"write http://{address} if it runs with --insecure, or use `raftchaos login {address}`",
+                or f"write http://{address} if that peer runs with --insecure, or use `raftchaos login {address}`",
                 details=details,
             )
         return HttpEndpoint(address, unix_socket=socket), {}

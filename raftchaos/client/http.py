@@ -1,7 +1,8 @@
 """Pooled connections for the typed client: an asyncio interface to the blocking HTTP client.
 
 Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The typed client therefore
-runs `raftchaos.blocking_http` in threads. A request is never sent twice.
+runs `raftchaos.blocking_http` in threads. This module never resends a request. A *peer* is the raftchaos process at the
+other end of a connection.
 """
 
 from __future__ import annotations
@@ -38,8 +39,8 @@ class IncompleteResponseError(Exception):
 class PeerConnection:
     """A connection to a peer, for one request at a time.
 
-    Every blocking step runs in a thread of its own, so a frozen peer cannot delay requests to other peers. The caller
-    bounds each step with `asyncio.timeout` and then calls `close`, which also ends a step that is still blocked.
+    Every blocking call runs in a separate thread, so a frozen peer cannot delay requests to other peers. The caller
+    limits each call with `asyncio.timeout`. After a timeout it calls `close`, which also interrupts the blocked thread.
     """
 
     def __init__(self, endpoint: HttpEndpoint) -> None:
@@ -86,7 +87,7 @@ class PeerConnection:
             await self._run_in_thread(self._http.handshake)
 
     async def send_request(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"") -> int:
-        """Send a request and return the response's status, but not its body. May raise IncompleteResponseError."""
+        """Send a request and return the status, without reading the body. May raise IncompleteResponseError."""
         try:
             response = await self._run_in_thread(self._http.send_request, method, target, headers, body or None)
         except OSError as error:

@@ -1,4 +1,7 @@
-"""The client's methods for schedules, which start tasks automatically, and freezes, which block new tasks."""
+"""The client's methods for schedules, which start tasks automatically, and freezes, which block new tasks.
+
+A *task* is an experiment that the cluster has accepted.
+"""
 
 from __future__ import annotations
 

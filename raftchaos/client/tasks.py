@@ -1,4 +1,8 @@
-"""The client's methods that submit, control and wait for tasks, and that stream the cluster's events."""
+"""The client's methods that submit, control and wait for tasks, and that stream the cluster's events.
+
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that
+searches for weak spots. A *peer* is one of the raftchaos processes that form the cluster.
+"""
 
 from __future__ import annotations
 
@@ -47,13 +51,13 @@ class TaskCalls(ClientBase):
 
         Args:
             document: A parsed `ChaosOrchestration` document.
-            scenarios: The parsed `ChaosScenario` documents that it refers to.
+            scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             task_id: The id of the task. By default, one is generated from the document's name.
             mandate: The user on whose behalf the caller submits. That user's permissions apply as well as the caller's.
 
         Raises:
             InvalidDocument: The document is invalid. The error lists all its problems.
-            Halted: A halt is in force.
+            Halted: An emergency stop is in force.
             Refused: The cluster does not accept the experiment.
             Conflict: The id belongs to a task with a different document.
             OutcomeUnknown: The task may have been accepted. The error's details contain its id.
@@ -74,7 +78,8 @@ class TaskCalls(ClientBase):
         Raises:
             Refused: No node has the complete experiment any longer.
         """
-        body = RerunBody("new" if new_seed else "same", task_id or random_id(task.rpartition("-")[0] or task))
+        experiment_name, _, _ = task.rpartition("-")  # A generated id is the experiment's name plus a random suffix.
+        body = RerunBody("new" if new_seed else "same", task_id or random_id(experiment_name or task))
         return await self._post(f"/tasks/{path_segment(task)}/rerun", TaskView, body)
 
     async def preview(
@@ -84,7 +89,10 @@ class TaskCalls(ClientBase):
         return await self._post("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
-        """Return a page of tasks, unfinished ones first, then the newest. For the next page, pass `next` as `after`."""
+        """Return a page of tasks: unfinished ones first, then the newest.
+
+        To get the next page, pass the result's `next` field as `after`.
+        """
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
@@ -105,7 +113,7 @@ class TaskCalls(ClientBase):
         query = {"soFar": "true"} if so_far else {}
         request = ApiRequest("GET", f"{PREFIX}/tasks/{path_segment(task)}/report", query, response_type=TaskReport)
         timeout = max(self._transport.timeout, attempt_timeout)
-        report: TaskReport = await self._transport.call(request, attempt=attempt_timeout, timeout=timeout)
+        report: TaskReport = await self._transport.call(request, attempt_timeout=attempt_timeout, timeout=timeout)
         return report
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
@@ -155,9 +163,10 @@ class TaskCalls(ClientBase):
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished exploration with all its findings, which only its report has in full.
+        """Return a finished exploration with all its findings. They are taken from the task's report.
 
-        The task is returned unchanged if it is not an exploration, or if its report is unavailable.
+        The stored summary of a task may omit findings; `task.shed` then lists what is missing. The task is returned
+        unchanged if it is not an exploration, or if its report is unavailable.
         """
         if task.exploration is None or not task.shed:
             return task
@@ -175,19 +184,20 @@ class TaskCalls(ClientBase):
     async def watch(self, task: str, *, after: str | None = None) -> AsyncGenerator[Json, None]:
         """Yield the events of a task until it has ended, starting now or after the event id or Raft index `after`.
 
-        An event of type `gap` means that some events were lost. Call `task` to get the current state.
+        An event of type `gap` means that some events were lost. The method `task` then gives the current state.
         """
         view = await self._task_with_retries(task)
         if after is None:
             after = str(view.index)
-        ended = _has_ended(view)
-        if ended and int(after.partition("-")[0]) >= view.index:
+        has_ended = _has_ended(view)
+        after_index, _, _ = after.partition("-")  # An event id starts with its Raft index.
+        if has_ended and int(after_index) >= view.index:
             return
         async with aclosing(self.events(task=task, after=after)) as events:
             while True:
                 # A finished task may have ended before `after`, in which case no further event arrives.
                 try:
-                    async with asyncio.timeout(FINAL_EVENTS_TIMEOUT_SECONDS if ended else None):
+                    async with asyncio.timeout(FINAL_EVENTS_TIMEOUT_SECONDS if has_ended else None):
                         event = await anext(events)
                 except TimeoutError:
                     return
@@ -200,7 +210,7 @@ class TaskCalls(ClientBase):
     async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json, None]:
         """Yield the events of the cluster, or of one task, indefinitely.
 
-        If the stream breaks, it resumes at another peer. Raise Unreachable if none responds within the client's
+        If the stream breaks, it resumes at another peer. Raise Unreachable if no peer responds within the client's
         timeout.
         """
         async with aclosing(self.messages(task=task, after=after)) as messages:
@@ -233,10 +243,8 @@ class TaskCalls(ClientBase):
             except (NotSentError, ResponseLostError, Busy) as error:
                 broken_since = loop.time() if broken_since is None else broken_since
                 errors_by_peer[peer] = str(error)
-                if (
-                    len(errors_by_peer) >= len(self._transport.peers)
-                    and loop.time() - broken_since > self._transport.timeout
-                ):
+                have_all_peers_failed = len(errors_by_peer) >= len(self._transport.peers)
+                if have_all_peers_failed and loop.time() - broken_since > self._transport.timeout:
                     reasons = "; ".join(errors_by_peer.values())
                     raise Unreachable(f"the event stream broke and no peer responded: {reasons}") from error
             self._transport.fail_over_from(peer)
@@ -265,8 +273,8 @@ async def _wait_for_change(changed: asyncio.Event, listener: asyncio.Task[None])
     """Wait until `changed` is set or the poll interval has passed. Raise the listener's error if it has failed."""
     change = asyncio.create_task(changed.wait())
     try:
-        awaited: set[asyncio.Task[Any]] = {change} if listener.done() else {change, listener}
-        await asyncio.wait(awaited, timeout=POLL_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+        tasks_to_await: set[asyncio.Task[Any]] = {change} if listener.done() else {change, listener}
+        await asyncio.wait(tasks_to_await, timeout=POLL_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
     finally:
         change.cancel()
     if listener.done():

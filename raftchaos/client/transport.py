@@ -1,5 +1,8 @@
 """Failover and retries: the client sends a request to one peer after another, until one gives a definite response.
 
+A *peer* is one of the raftchaos processes that form the cluster. A response is *definite* if it is a result, or an
+error that another peer or a retry would not change.
+
 The transport distinguishes a request that certainly had no effect (`NotSentError`) from one whose response was lost
 (`ResponseLostError`), so that it can tell the caller whether a failed write may have happened.
 """
@@ -82,7 +85,7 @@ class RelayedResponse(Struct, frozen=True):
 
 
 class Transport:
-    """A sender of requests to the peers of one cluster, which fails over and retries where that is safe."""
+    """Sends requests to the peers of one cluster, with failover and retries where they are safe."""
 
     def __init__(self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None) -> None:
         address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
@@ -90,9 +93,9 @@ class Transport:
             credentials = Credentials(insecure=True)
         self.peers = [peer for address_list in address_lists for peer in parse_peers(address_list)] or [DEFAULT_API]
         self.timeout = timeout
-        self.index = 0
+        self.highest_seen_index = 0
         """The highest Raft index in any response or event so far."""
-        self.stale = ""
+        self.stale_reason = ""
         """The reason why the latest response may be out of date, or "" if it is current."""
         self._endpoints = EndpointResolver(credentials)
         self._pool = ConnectionPool()
@@ -113,26 +116,27 @@ class Transport:
             self._preferred_index = (self._preferred_index + 1) % len(self.peers)
 
     def record_event_id(self, event_id: str | None) -> None:
-        """Advance `index` to the Raft index of a received event."""
+        """Advance `highest_seen_index` to the Raft index of a received event."""
         if event_id:
-            self.index = max(self.index, int(event_id.partition("-")[0]))
+            self.highest_seen_index = max(self.highest_seen_index, int(event_id.partition("-")[0]))
 
     async def call(
         self,
         request: ApiRequest,
         *,
         peer: str | None = None,
-        attempt: float = ATTEMPT_TIMEOUT_SECONDS,
+        attempt_timeout: float = ATTEMPT_TIMEOUT_SECONDS,
         timeout: float | None = None,
     ) -> Any:
         """Send a request to each peer in turn until one gives a definite response, and return that response.
 
-        After a failed connection or a missing quorum, the call moves on to the next peer. After a lost response, a busy
-        peer or an unknown outcome, it also starts further rounds until the timeout.
+        Any indefinite failure moves the call on to the next peer. If all peers fail, the call starts another round
+        only if some response was lost, some peer was busy, or some outcome was unknown. Failed connections and a
+        missing quorum alone are not retried.
 
         Args:
             peer: The only peer to try.
-            attempt: The timeout of one attempt at one peer, in seconds.
+            attempt_timeout: The timeout of one attempt at one peer, in seconds.
             timeout: The timeout of the whole call, in seconds. The default is that of the transport.
 
         Raises:
@@ -146,9 +150,9 @@ class Transport:
         while True:
             failures: dict[str, RaftchaosError] = {}
             for peer_index, address in self._candidates(peer):
-                attempt_timeout = min(attempt, max(deadline - loop.time(), _MIN_ATTEMPT_SECONDS))
+                timeout_for_peer = min(attempt_timeout, max(deadline - loop.time(), _MIN_ATTEMPT_SECONDS))
                 try:
-                    response = await self._attempt(address, request, attempt_timeout)
+                    response = await self._attempt(address, request, timeout_for_peer)
                 except (NotSentError, ResponseLostError, NoQuorum, Busy, OutcomeUnknown) as error:
                     failures[address] = error
                     may_have_applied = may_have_applied or isinstance(error, ResponseLostError | OutcomeUnknown)
@@ -173,7 +177,7 @@ class Transport:
         return await self._attempt(parse_peers(peer)[0], request, timeout)
 
     def _candidates(self, peer: str | None) -> list[tuple[int, str]]:
-        """Return the addresses to try in order, each with the index of the peer to prefer if it responds."""
+        """Return the addresses to try, in order, each with the new `_preferred_index` in case it responds."""
         if peer is not None:
             return [(self._preferred_index, parse_peers(peer)[0])]
         indexes = [(self._preferred_index + step) % len(self.peers) for step in range(len(self.peers))]
@@ -239,9 +243,10 @@ class Transport:
                     yield ServerSentEvent("", "", decoder.last_event_id)
 
     def _record_envelope(self, response: Any) -> Any:
+        """Remember the Raft index of a response and whether it may be stale, and return the response."""
         if isinstance(response, ApiResponse) and response.index:
-            self.index = max(self.index, response.index)
-            self.stale = response.stale_reason
+            self.highest_seen_index = max(self.highest_seen_index, response.index)
+            self.stale_reason = response.stale_reason
         return response
 
 
@@ -263,8 +268,8 @@ def _describe_error(error: BaseException) -> str:
         return "no response in time"
     if isinstance(error, EmptyResponseError):
         return (
-            "it closed the connection without a response: this may be its Raft port (the API is at 7480 by default), "
-            "or it requires TLS: log in with `raftchaos login`"
+            "the server closed the connection without a response; either this is its Raft port (the API is at 7480 by "
+            "default), or it requires TLS (log in with `raftchaos login`)"
         )
     if tls_explanation := explain_tls_error(error, time.time()):
         return tls_explanation
@@ -286,12 +291,12 @@ def _decode_json(address: str, data: bytes, request: ApiRequest) -> Any:
 
 
 def _error_from_response(address: str, status: int, data: bytes) -> RaftchaosError:
-    """Return the error that a problem+json response describes. Any other response does not come from a peer's API."""
+    """Return the error that a problem+json response describes, or a generic error if the body has another form."""
     try:
         return error_from_problem(data)
     except ValueError:
         if status == 400 and b"TLS" in data:  # This is how a peer's TLS port responds to plain HTTP.
-            return NotSentError(f"{address}: it requires TLS; log in with `raftchaos login`")
+            return NotSentError(f"{address}: the peer requires TLS; log in with `raftchaos login`")
         message = f"{address}: the server responded with HTTP status {status} and no explanation; {NOT_A_PEER_HINT}"
         return ResponseLostError(message) if status >= 500 else NotSentError(message)
 
@@ -305,7 +310,7 @@ def _combine_failures(failures: Mapping[str, RaftchaosError], *, may_have_applie
         for error in failures.values():
             if isinstance(error, error_type):
                 return error
-    unsent = next((error for error in failures.values() if isinstance(error, NotSentError)), None)
-    hint = unsent.hint if unsent else None
-    details = unsent.details if unsent else {}
+    not_sent_error = next((error for error in failures.values() if isinstance(error, NotSentError)), None)
+    hint = not_sent_error.hint if not_sent_error else None
+    details = not_sent_error.details if not_sent_error else {}
     return Unreachable(f"no peer responded: {reasons}", hint=hint, details={**details, "peers": list(failures)})

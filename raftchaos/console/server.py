@@ -1,7 +1,8 @@
 """The local server of `raftchaos console`, which serves the web console and relays its API requests to the cluster.
 
 The server uses the command line's credentials. It therefore accepts connections only from the same user, and API
-requests only from a browser that has opened one of its single-use links.
+requests only from a browser that has opened one of the server's single-use links. A *peer* is one of the raftchaos
+processes that form the cluster.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class ConsoleServer:
         self._client = client
         self._sessions = Sessions(asyncio.get_running_loop().time)
         self._verified_connections: WeakSet[asyncio.Transport] = WeakSet()
-        # These must be cancelled at shutdown.
+        # The tasks that relay event streams. They never end by themselves, so shutdown must cancel them.
         self._streams: WeakSet[asyncio.Task[web.StreamResponse]] = WeakSet()
         self._listener = HttpServer(problem_middleware)
         self.address = ""
@@ -128,7 +129,7 @@ class ConsoleServer:
         return web.Response(body=reply.body, status=reply.status, headers=headers)
 
     async def _halt(self, request: web.Request) -> web.StreamResponse:
-        """Send the halt to all peers in parallel, since the peer in use may be frozen."""
+        """Send a halt (an emergency stop) to all peers in parallel, since the peer in use may be frozen."""
         await self._check_origin_and_user(request)
         self._check_session(request)
         body = await parse_body(request, HaltBody)
@@ -146,9 +147,10 @@ class ConsoleServer:
         after = request.headers.get("Last-Event-ID") or request.query.get("after")
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store"})
         async with aclosing(self._client.messages(task=request.query.get("task"), after=after)) as messages:
-            first = await anext(messages)  # Until the response starts, an error can still set its status.
+            # Wait for a message before starting the response, so that an error can still set the HTTP status.
+            first_message = await anext(messages)
             await response.prepare(request)
-            await response.write(_encode_message(first))
+            await response.write(_encode_message(first_message))
             # If the peers or the browser are gone, end the stream.
             with suppress(RaftchaosError, ConnectionError):
                 async for message in messages:
@@ -166,7 +168,8 @@ class ConsoleServer:
                 message = "this console is only for the user who started it"
                 raise Forbidden(message, hint="run `raftchaos console` yourself")
             self._verified_connections.add(connection)
-        self._listener.mark_authenticated(request, "")  # This connection stays open at the connection limit.
+        # At its connection limit, the listener closes unauthenticated connections first.
+        self._listener.mark_authenticated(request, "")
 
     def _check_session(self, request: web.Request) -> None:
         if not self._sessions.is_valid(request.headers.get("Authorization", "").removeprefix("Bearer ")):

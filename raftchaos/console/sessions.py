@@ -1,4 +1,8 @@
-"""Access control for `raftchaos console`: single-use links, session secrets, and the user behind a local connection."""
+"""Access control for `raftchaos console`: single-use links, session secrets, and the user behind a local connection.
+
+The command prints a *link* with a single-use code. The page exchanges the code for a *session secret*, which it then
+sends with every request.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +17,16 @@ from typing import Final
 
 LINK_LIFETIME_SECONDS: Final = 300.0
 _TCP_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
-"""The kernel's tables of TCP connections, each with the prefix that an IPv4 address has in it."""
-_ESTABLISHED: Final = "01"  # Only this state is reliable: a connection that its process has closed is listed as root's.
-_UID_COLUMN: Final = 3  # Counted from the column after the state.
+"""The kernel's tables of TCP connections, each with the prefix that the table puts before an IPv4 address."""
+_ESTABLISHED: Final = "01"
+"""The only TCP state in which the listed user is reliable. The kernel lists a closed connection as owned by root."""
+_UID_COLUMN: Final = 3  # The index of the uid among the columns that follow the state.
 
 
 class Sessions:
     """The unused links, and the session secrets for which links have been exchanged.
 
-    The page stores its secret per origin, so neither a page on another port nor a proxy receives it.
+    The browser stores a secret for the page's origin only, so neither a page on another port nor a proxy receives it.
     """
 
     def __init__(self, now: Callable[[], float]) -> None:

@@ -41,7 +41,7 @@ def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
             paths.append(target)
     except OSError as error:
         raise UsageError(
-            f"{folder} cannot be written: {error.strerror}", hint="name a folder that you may write to"
+            f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
         ) from error
     return paths
 

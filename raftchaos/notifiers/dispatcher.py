@@ -1,8 +1,11 @@
-"""Delivers the pending notices in the replicated state to one receiver, while this peer is the leader.
+"""Delivers the pending notices in the replicated state to one receiver, while this process is the Raft leader.
 
-A notice reports an event such as the end of a task. Delivery is at least once: a notice is sent first, and a log
-command then records the delivery. If the leader dies in between, its successor sends the notice again with the same ID.
-A failing notice does not block later ones, and a failing receiver does not block other receivers.
+A *notice* reports an event such as the end of an experiment. A *receiver* is a webhook or a Slack channel, and a
+*notifier* is the client that sends to one receiver.
+
+Delivery is at least once: a notice is sent first, and a command in the Raft log then records the delivery. If the
+leader dies in between, its successor sends the notice again with the same ID. A failing notice does not block later
+ones, and a failing receiver does not block other receivers.
 """
 
 from __future__ import annotations
@@ -41,7 +44,10 @@ class NoticeDispatcher:
         clock: Clock,
         meter: Meter,
     ) -> None:
-        """Create a dispatcher. `is_active_leader` says whether this peer leads and has applied all earlier terms."""
+        """Create a dispatcher.
+
+        `is_active_leader` returns whether this process is the leader and has applied all log entries of earlier terms.
+        """
         self._notifier = notifier
         self._log = replicated
         self._is_active_leader = is_active_leader
@@ -116,17 +122,16 @@ class NoticeDispatcher:
     def _record_deliveries(self, *, has_more: bool) -> None:
         """Propose a command that records the delivered notices.
 
-        The command is proposed immediately if it is new and no more notices are pending. Otherwise, commands are
-        rate-limited.
+        `has_more` says whether further notices are waiting to be sent. If so, or if the same command was already
+        proposed, the proposal is rate-limited. Otherwise it is made immediately.
         """
         if not self._unrecorded_ids:
             return
         pending_ids = {notice.id for notice in self._pending_notices()}
         self._unrecorded_ids = {notice_id: None for notice_id in self._unrecorded_ids if notice_id in pending_ids}
         now = self._clock.boot()
-        min_interval = (
-            limits.PROPOSAL_RETRY_DELAY if has_more or self._proposed_ids == list(self._unrecorded_ids) else 0.0
-        )
+        is_repeat = self._proposed_ids == list(self._unrecorded_ids)
+        min_interval = limits.PROPOSAL_RETRY_DELAY if has_more or is_repeat else 0.0
         if not self._unrecorded_ids or now - self._proposed_at < min_interval or not self._is_active_leader():
             return
         command = encode(NoticesDelivered(self._notifier.name, list(self._unrecorded_ids)))

@@ -1,6 +1,8 @@
-"""Makes a single attempt to deliver a notice to a webhook or to Slack.
+"""Makes a single attempt to deliver a notice to a receiver, which is a webhook or Slack.
 
-The request runs as an `http` probe, so that the receiver's response is parsed in the probe sandbox.
+A *notice* reports an event such as the end of an experiment. The request is sent as an `http` *probe*, the mechanism
+that also checks services during experiments. Probes run in a sandboxed process, so the receiver's untrusted response is
+parsed there.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
 
 
 class DeliveryError(Exception):
-    """A delivery was not confirmed, although the receiver may have the notice. The message contains no secret."""
+    """The receiver did not confirm a delivery, but may still have got the notice. The message contains no secret."""
 
 
 class Notifier:

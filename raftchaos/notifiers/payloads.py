@@ -1,5 +1,8 @@
 """The bodies and the signature of notification requests.
 
+A *notice* reports one of three events: a *task* (an accepted experiment) has ended, the fault of a *run* (one step of a
+task on one node) could not be reverted, or the cluster was *halted* (stopped in an emergency).
+
 A notice produces the same body on every attempt and on every leader of the same release. Only the signature's
 timestamp differs.
 """

@@ -1,4 +1,4 @@
-"""A peer's Prometheus metrics, its audit trail on disk, and its log of events.
+"""The Prometheus metrics, the audit trail on disk, and the event log of a *peer* (a running `raftchaos peer`).
 
 The terms are those of Prometheus. A *family* is a metric with all its *series*, one for each combination of label
 values. The *exposition* is the text that a *scrape* of `/metrics` returns. Most values are read from the peer at the

@@ -1,7 +1,9 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
-The *analyst* is the child process that detects anomalies and makes forecasts. A *family* is a Prometheus metric with
-all of its series. The `catalogue` package declares and describes each one.
+The *analyst* is the child process that detects anomalies and makes forecasts. An *insight* is a forecast for half an
+hour ahead. It is *pending* until that time has passed, and *due* afterward.
+
+A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
 
 from __future__ import annotations
@@ -42,8 +44,8 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     yield unlabeled("raftchaos_predictions_total", report.predictions)
     yield from _forecast_families(report)
     yield _decomposition_family(report)
-    dropped = {name: report.dropped_events.get(name, 0) for name in ("queue", "late", "ahead")}
-    yield by_label("raftchaos_recording_dropped_total", dropped)
+    dropped_by_reason = {name: report.dropped_events.get(name, 0) for name in ("queue", "late", "ahead")}
+    yield by_label("raftchaos_recording_dropped_total", dropped_by_reason)
 
 
 def _forecast_families(report: AnalystReport) -> Iterator[Family]:
@@ -53,23 +55,25 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
         "raftchaos_forecast_failures_total",
         {reason: report.forecast_failures.get(reason, 0) for reason in FORECAST_FAILURE_REASONS},
     )
-    due_forecasts = report.due_insights.items()
+    due_insights = report.due_insights.items()
     yield _by_metric(
         "raftchaos_forecast_predicted",
         FORECAST_METRICS,
-        {metric: forecast.predicted for metric, forecast in due_forecasts},
+        {metric: insight.predicted for metric, insight in due_insights},
     )
     yield _by_metric(
-        "raftchaos_forecast_lower", FORECAST_METRICS, {metric: forecast.low for metric, forecast in due_forecasts}
+        "raftchaos_forecast_lower", FORECAST_METRICS, {metric: insight.low for metric, insight in due_insights}
     )
     yield _by_metric(
-        "raftchaos_forecast_upper", FORECAST_METRICS, {metric: forecast.high for metric, forecast in due_forecasts}
+        "raftchaos_forecast_upper", FORECAST_METRICS, {metric: insight.high for metric, insight in due_insights}
     )
     yield _by_metric(
-        "raftchaos_forecast_actual", FORECAST_METRICS, {metric: forecast.actual for metric, forecast in due_forecasts}
+        "raftchaos_forecast_actual", FORECAST_METRICS, {metric: insight.actual for metric, insight in due_insights}
     )
-    crossing = {metric: forecast.crossing_probability for metric, forecast in report.pending_insights.items()}
-    yield _by_metric("raftchaos_forecast_crossing_probability", EXHAUSTIBLE_RESOURCES, crossing)
+    crossing_probabilities = {
+        metric: insight.crossing_probability for metric, insight in report.pending_insights.items()
+    }
+    yield _by_metric("raftchaos_forecast_crossing_probability", EXHAUSTIBLE_RESOURCES, crossing_probabilities)
 
 
 def _decomposition_family(report: AnalystReport) -> Family:

@@ -1,9 +1,12 @@
-"""A peer's audit trail on disk: a bounded set of rotated, compressed `NUMBER.jsonl` files.
+"""The audit trail on disk: a bounded set of rotated, compressed `NUMBER.jsonl` files.
 
-Records are queued as commands are applied, and a worker thread writes them a few times per second, so that nothing
-waits for the disk. If the peer is killed before a write, the records are produced again when it replays the Raft log at
-its next start. A *gap* line marks records that are lost for good, because a snapshot has replaced that part of the log
-or writing them failed.
+Each *peer* (a running `raftchaos peer`) writes its own trail, with a record for each audited command of the Raft log.
+Records are queued as commands are applied. A worker thread writes them a few times per second, so that nothing waits
+for the disk. If the peer is killed before a write, it produces the records again when it replays the Raft log at its
+next start.
+
+A *gap* line marks records that are lost for good. This happens if a snapshot has replaced that part of the log, or if
+writing the records failed.
 """
 
 from __future__ import annotations
@@ -51,8 +54,8 @@ class AuditFile:
         self._on_lost = on_lost
         self._queue: deque[tuple[int, AuditLine]] = deque()
         self._has_records = asyncio.Event()
-        self._lock = threading.Lock()  # A write may outlive the task that started it and overlap the next.
-        self._failing = False
+        self._lock = threading.Lock()  # A write in the worker thread may outlive a cancelled `flush`.
+        self._last_write_failed = False
         self._fd = -1
         self._size = 0
         self._last_written_index = 0
@@ -106,11 +109,11 @@ class AuditFile:
     def _report_losses(self, lost_lines: int, error: OSError | None) -> None:
         if lost_lines:
             self._on_lost(lost_lines)
-        if error is not None and not self._failing:
+        if error is not None and not self._last_write_failed:
             log.error(
                 "the audit trail in %s is missing lines that could not be written: %s", self._folder, error.strerror
             )
-        self._failing = error is not None
+        self._last_write_failed = error is not None
 
     # ---- Writing, in the worker thread
 
@@ -133,7 +136,7 @@ class AuditFile:
 
     def _append(self, batch: list[tuple[int, AuditLine]]) -> None:
         if self._size >= limits.MAX_AUDIT_FILE_BYTES:
-            # If no file descriptor is available, continue in the old file.
+            # Rotation fails if no file descriptor is available. Continue in the old file then.
             with contextlib.suppress(OSError):
                 self._rotate()
         lines = []
@@ -154,7 +157,7 @@ class AuditFile:
     # ---- Files
 
     def _files(self) -> list[Path]:
-        """Return the files, oldest first. A file that a crash left both compressed and plain is listed once."""
+        """Return the files, oldest first. A crash may leave a file both plain and compressed; it is listed once."""
         paths = sorted(self._folder.glob("[0-9]" * _NUMBER_DIGITS + ".jsonl*"))
         by_number = {path.name[:_NUMBER_DIGITS]: path for path in paths}
         return [path for path in by_number.values() if path.suffix in (".jsonl", _COMPRESSED_SUFFIX)]
@@ -185,8 +188,9 @@ class AuditFile:
             os.close(self._fd)
         self._fd = fd
         self._size = 0
-        for old in files[: max(len(files) + 1 - limits.MAX_AUDIT_FILES, 0)]:
-            old.unlink(missing_ok=True)
+        excess_count = max(len(files) + 1 - limits.MAX_AUDIT_FILES, 0)  # The new file counts too.
+        for old_file in files[:excess_count]:
+            old_file.unlink(missing_ok=True)
         if files and files[-1].suffix != _COMPRESSED_SUFFIX:
             previous = files[-1]
             # The disk may be full, and an uncompressed file is just as valid.
@@ -200,13 +204,17 @@ class AuditFile:
         lines = list[AuditLine]()
         while files and len(lines) < limit:
             with _open_for_reading(files.pop()) as file:
-                lines = [*_decode_lines(file.read().split(b"\n")[:-1][-limit:]), *lines]
+                complete_lines = file.read().split(b"\n")[:-1]
+                lines = [*_decode_lines(complete_lines[-limit:]), *lines]
         return lines[-limit:]
 
     def _read_after(self, after: int, limit: int) -> list[AuditLine]:
         files = [path for path in self._files() if path.stat().st_size]  # A new file is still empty.
-        # Skip the files that end at or before `after`.
-        while len(files) > 1 and next(map(_last_index_of, _read_lines(files[1])), 0) <= after + 1:
+        # Skip a file if the next one starts early enough to contain everything after `after`.
+        while len(files) > 1:
+            next_file_start = next(map(_last_index_of, _read_lines(files[1])), 0)
+            if next_file_start > after + 1:
+                break
             files.pop(0)
         lines = (line for path in files for line in _read_lines(path) if _last_index_of(line) > after)
         return list(islice(lines, limit))

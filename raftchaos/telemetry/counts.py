@@ -1,4 +1,8 @@
-"""The counters and histograms that a peer's components update, starting from zero when the peer starts."""
+"""The counters and histograms that a peer's components update, starting from zero when the peer starts.
+
+A *peer* is a running `raftchaos peer`. A *task* is an accepted experiment, and a *run* is one step of a task on one
+node.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,7 @@ class PeerCounters(Meter):
         increment(self.injections, fault, 1)
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Count the requests, connections or other units that a finished fault affected; `touched` is their number."""
+        """Add the number of requests, connections or other units that a finished fault affected (`touched`)."""
         increment(self.effects, fault, max(touched, 0))
 
     def revert_failed(self, fault: str) -> None:

@@ -1,4 +1,7 @@
-"""Rendering of all of a peer's metrics in the Prometheus text format."""
+"""Renders all metrics of a *peer* (a running `raftchaos peer`) in the Prometheus text format.
+
+A *family* is a metric with all of its series. The `catalogue` package declares each one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Builders of prometheus_client's metric families, which take types, labels and descriptions from the catalog."""
+"""Builders of prometheus_client's metric families.
+
+The builders look up the type, labels and description of each metric by its name in the `catalogue` package.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ def unlabeled(name: str, value: float) -> Family:
 
 
 def by_label(name: str, values: Mapping[str, float]) -> Family:
-    """Return a counter or gauge with one label, given a value for each of the label's values."""
+    """Return a counter or gauge with one label. `values` maps each label value to the value of its series."""
     return family(name, [((key,), value) for key, value in values.items()])
 
 

@@ -1,6 +1,9 @@
-"""The metric families for this peer's faults, and for the traffic through its proxies.
+"""The metric families for this node's faults, and for the traffic through its proxies.
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
+
+The *undo journal* records the faults that should be active, the *wanted* faults. A periodic *drift check* compares them
+with the *observed* faults, which are really active on the machine.
 """
 
 from __future__ import annotations
@@ -25,8 +28,8 @@ from raftchaos.telemetry.families import (
 )
 from raftchaos.telemetry.source import MetricsSource
 
-# The drift check marks each fault on which the undo journal (the record of faults that should be active) and the
-# machine disagree. An empty mark means that they agree.
+# The drift check gives each fault a mark that says how the undo journal and the machine disagree about it. An empty
+# mark means that they agree.
 _MARKS_OF_WANTED_FAULTS = ("", ObservedFault.MISSING, ObservedFault.UNREADABLE)
 _MARKS_OF_OBSERVED_FAULTS = ("", ObservedFault.LEFT_OVER)
 
@@ -38,21 +41,19 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
     yield by_label("raftchaos_fault_effect_total", counts.effects)
     yield by_label("raftchaos_revert_failures_total", counts.failed_reverts)
     yield histogram("raftchaos_revert_seconds", counts.revert_durations)
-    yield _count_by_fault_type("raftchaos_active_faults", (entry.fault for entry in source.active_faults()))
-    journaled = (
-        entry.fault for entry in drift_check.observed if entry.journal and entry.mark in _MARKS_OF_WANTED_FAULTS
+    yield _count_by_fault_type("raftchaos_active_faults", (active.fault for active in source.active_faults()))
+    wanted_types = (
+        checked.fault for checked in drift_check.observed if checked.journal and checked.mark in _MARKS_OF_WANTED_FAULTS
     )
-    yield _count_by_fault_type("raftchaos_wanted_faults", journaled)
-    yield _count_by_fault_type(
-        "raftchaos_observed_faults",
-        (entry.fault for entry in drift_check.observed if entry.mark in _MARKS_OF_OBSERVED_FAULTS),
-    )
+    yield _count_by_fault_type("raftchaos_wanted_faults", wanted_types)
+    observed_types = (checked.fault for checked in drift_check.observed if checked.mark in _MARKS_OF_OBSERVED_FAULTS)
+    yield _count_by_fault_type("raftchaos_observed_faults", observed_types)
     yield by_label("raftchaos_fault_mismatches", {kind: drift_check.mismatches.count(kind) for kind in MISMATCH_KINDS})
     yield unlabeled("raftchaos_orphaned_faults", drift_check.orphans)
 
 
 def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
-    """Yield the families for the data plane's traffic counters."""
+    """Yield the families for the proxies' traffic counters. An *operation* is a named command or query."""
     yield by_label("raftchaos_requests_total", traffic.requests)
     yield unlabeled("raftchaos_oldest_request_seconds", traffic.oldest_pending_seconds)
     yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.request_latencies)

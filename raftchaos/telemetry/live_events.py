@@ -1,6 +1,9 @@
 """Logging of the cluster's events as they are applied, and the metrics that are derived from them.
 
 The metrics are the number of events of each type, the durations of tasks and steps, and the number of failed steps.
+
+A *task* is an accepted experiment, and a *run* is one attempt at one step of a task on one node. A *slot* is one place
+where a step must run, usually a node, together with all attempts made there.
 """
 
 from __future__ import annotations
@@ -30,9 +33,9 @@ _StepKey = tuple[int, int]  # The iteration and the index of the step.
 
 
 class LiveEvents:
-    """A listener for the events that are applied while the peer runs.
+    """A listener for new events, as they are applied to the replicated state.
 
-    Events that are replayed at startup must not be passed to it, since they have already been counted.
+    Do not pass it the events that are replayed at startup, since those have already been counted.
     """
 
     def __init__(self, meter: Meter) -> None:
@@ -61,10 +64,9 @@ class LiveEvents:
             self._meter.task_ended(summary.mode, (summary.ended_ms - summary.submitted_ms) / 1000)
 
     def _on_run_ended(self, run: RunId, state: ClusterState) -> None:
-        """Count the run's step if it has just failed or ended.
+        """Count the run's step if that step has just failed or ended.
 
-        A step may have hundreds of runs. Until they have all ended, only this run's slot is examined. A *slot* is one
-        place where the step must run, usually a node, with all attempts made there.
+        A step may have hundreds of runs. To save time, only this run's slot is examined until all of them have ended.
         """
         task = state.tasks.get(run.task)
         step = (run.iteration, run.step)
@@ -82,15 +84,18 @@ class LiveEvents:
         progress = Progress(
             task, runs if all_ended else [step_run for step_run in runs if slot_of(task, step_run.id) == slot]
         )
-        states = [
+        slot_states = [
             progress.state(*slot_key)
             for slot_key in progress.started_slots
             if not _was_stopped_by_user(progress.attempts(*slot_key)[-1])
         ]
-        if step not in failed_steps and not FAILING_STATES.isdisjoint(states):
+        has_failed_slot = not FAILING_STATES.isdisjoint(slot_states)
+        if has_failed_slot and step not in failed_steps:
             self._failed_steps.setdefault(run.task, set()).add(step)
             self._meter.step_failed()
-        status = step_status(states, len(slots(task, run.step, run.iteration))) if all_ended else StepStatus.RUNNING
+        status = (
+            step_status(slot_states, len(slots(task, run.step, run.iteration))) if all_ended else StepStatus.RUNNING
+        )
         if status in _FINAL_STEP_STATUSES:
             self._ended_steps.setdefault(run.task, set()).add(step)
             planned_ms = min(step_run.planned_ms for step_run in runs)
@@ -98,7 +103,7 @@ class LiveEvents:
 
 
 def _was_stopped_by_user(run: Run) -> bool:
-    """Return whether a cancellation or a halt ended the run, so that its step neither failed nor succeeded."""
+    """Return whether a cancellation or an emergency stop ended the run. Its step then neither failed nor succeeded."""
     return run.status is RunStatus.INTERRUPTED and run.reason in (run_reasons.CANCELLED, run_reasons.HALTED)
 
 

@@ -1,5 +1,8 @@
 """The metric families for the cluster's nodes, Raft, notifications and this peer's processes.
 
+A *peer* is the running `raftchaos peer` of a node. Its *lease* is the time until which it may keep faults active
+without hearing from the leader. A *halt* is an emergency stop.
+
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
 
@@ -44,19 +47,20 @@ def coordination_families(source: MetricsSource, counts: PeerCounters, now: floa
     yield unlabeled("raftchaos_insecure", source.insecure)
     yield unlabeled("raftchaos_certificate_end_seconds", source.certificate_expiry)
     lease_end = source.lease.end
-    yield unlabeled("raftchaos_lease_age_seconds", now - (lease_end - limits.LEASE_SECONDS) if lease_end else math.nan)
+    lease_renewed_at = lease_end - limits.LEASE_SECONDS
+    yield unlabeled("raftchaos_lease_age_seconds", now - lease_renewed_at if lease_end else math.nan)
 
 
 def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's view of Raft."""
     status = source.status()
     replica_metrics = source.replica_metrics()
-    voters = len(status.quorum.voters)
-    reachable = len(status.quorum.reachable)
+    voter_count = len(status.quorum.voters)
+    reachable_count = len(status.quorum.reachable)
     yield unlabeled("raftchaos_raft_quorum", status.quorum.has_quorum)
-    yield unlabeled("raftchaos_raft_quorum_margin", reachable - (voters // 2 + 1))
-    yield unlabeled("raftchaos_raft_voters", voters)
-    yield unlabeled("raftchaos_raft_voters_reachable", reachable)
+    yield unlabeled("raftchaos_raft_quorum_margin", reachable_count - (voter_count // 2 + 1))
+    yield unlabeled("raftchaos_raft_voters", voter_count)
+    yield unlabeled("raftchaos_raft_voters_reachable", reachable_count)
     yield unlabeled("raftchaos_raft_observers", len(status.observers))
     yield family(
         "raftchaos_raft_link",
@@ -88,8 +92,8 @@ def reporting_families(source: MetricsSource, counts: PeerCounters) -> Iterator[
 
 def process_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Family]:
     """Yield the families for this peer's processes. A process that is down reports zeros."""
-    running = source.processes()
-    usages = {name: running.get(name) or ProcessUsage(0.0, 0, 0, 0.0) for name in COMPONENTS}
+    usage_by_component = source.processes()
+    usages = {name: usage_by_component.get(name) or ProcessUsage(0.0, 0, 0, 0.0) for name in COMPONENTS}
     yield by_label("raftchaos_process_cpu_seconds_total", {name: usage.cpu_seconds for name, usage in usages.items()})
     yield by_label(
         "raftchaos_process_resident_memory_bytes", {name: usage.resident_bytes for name, usage in usages.items()}

@@ -1,4 +1,7 @@
-"""The interface through which the metrics exporter reads a peer's current values at a scrape."""
+"""The interface through which the metrics exporter reads the current values of a peer at a scrape.
+
+A *peer* is a running `raftchaos peer`: a main process and its child processes.
+"""
 
 from __future__ import annotations
 
@@ -51,16 +54,18 @@ class MetricsSource(Protocol):
         ...
 
     @property
-    def lease(self) -> Lease: ...
+    def lease(self) -> Lease:
+        """The time until which this peer may keep its faults active without hearing from the leader."""
+        ...
 
     @property
     def analytics(self) -> AnalystReport:
-        """The analyst's latest report."""
+        """The latest report of the analyst, the child process that detects anomalies and makes forecasts."""
         ...
 
     @property
     def traffic(self) -> TrafficTotals:
-        """The traffic that the data plane has relayed."""
+        """The traffic that the peer's proxies have relayed."""
         ...
 
     @property
@@ -84,7 +89,9 @@ class MetricsSource(Protocol):
 
     def active_faults(self) -> Sequence[ActiveFault]: ...
 
-    def local_halts(self) -> Sequence[HaltRecord]: ...
+    def local_halts(self) -> Sequence[HaltRecord]:
+        """Return the emergency stops that this peer obeys, but that are not in the replicated state yet."""
+        ...
 
     def processes(self) -> Mapping[str, ProcessUsage | None]:
         """Return the resource usage of each process by component, or None for one that is down."""

@@ -1,6 +1,7 @@
 """The metric families for tasks.
 
-Only the newest active and finished tasks get series of their own, which bounds the number of series.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. Only the newest active and finished
+tasks get series of their own, which bounds the number of series.
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
@@ -33,7 +34,7 @@ class _FinishedTaskStats:
     """The values that the metrics need from the summary of a finished task."""
 
     data: bytes
-    """The encoded summary, which shows whether this cache entry is still valid."""
+    """The encoded summary. The cached values are valid as long as the state holds this same object."""
     status: str
     seconds: float
 
@@ -46,11 +47,11 @@ class TaskSeries:
 
     def families(self, state: ClusterState, now_ms: int, counts: PeerCounters) -> Iterator[Family]:
         """Yield all families about tasks."""
-        finished = self._refresh_finished_stats(state)
-        newest_finished = dict(islice(reversed(finished.items()), limits.MAX_TASK_SERIES))
+        finished_stats = self._refresh_finished_stats(state)
+        newest_finished = dict(islice(reversed(finished_stats.items()), limits.MAX_TASK_SERIES))
         active_tasks = _newest_active_tasks(state)
         runs = _runs_by_task(state, active_tasks)
-        yield by_label("raftchaos_tasks", _count_by_status(state, finished))
+        yield by_label("raftchaos_tasks", _count_by_status(state, finished_stats))
         yield family("raftchaos_task_status", _status_samples(active_tasks, newest_finished))
         modes = Counter(str(task.orchestration.mode) for task in state.tasks.values() if task.status in ACTIVE_STATUSES)
         yield by_label("raftchaos_running_tasks", {mode: modes[mode] for mode in MODES})
@@ -110,7 +111,9 @@ def _status_samples(active_tasks: list[Task], newest_finished: dict[str, _Finish
         task: stats.status for task, stats in newest_finished.items()
     }
     return [
-        ((task, status), float(status == current)) for task, current in statuses.items() for status in TASK_STATUSES
+        ((task, status), float(status == current_status))
+        for task, current_status in statuses.items()
+        for status in TASK_STATUSES
     ]
 
 
@@ -121,7 +124,9 @@ def _progress_families(
         task.id: estimate_progress(task, runs[task.id], now_ms) for task in active_tasks
     }
     step_counts = {task.id: Counter(map(str, estimates[task.id].steps)) for task in active_tasks}
-    elapsed = {task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks}
+    elapsed_seconds = {
+        task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks
+    }
     yield by_label(
         "raftchaos_orchestration_progress", {task: estimate.fraction for task, estimate in estimates.items()}
     )
@@ -129,7 +134,7 @@ def _progress_families(
     yield by_label("raftchaos_orchestration_step", current_steps)
     iterations = {task: max((run.id.iteration for run in task_runs), default=0) for task, task_runs in runs.items()}
     yield by_label("raftchaos_orchestration_iteration", iterations)
-    durations = elapsed | {task: stats.seconds for task, stats in newest_finished.items()}
+    durations = elapsed_seconds | {task: stats.seconds for task, stats in newest_finished.items()}
     yield by_label("raftchaos_orchestration_duration_seconds", durations)
     yield family(
         "raftchaos_step_status",

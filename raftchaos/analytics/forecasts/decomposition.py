@@ -22,7 +22,7 @@ from raftchaos.errors import UsageError
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
 _MIN_CYCLES_FOR_OUTLIERS: Final = 3  # with only two cycles, it is unclear which of two values is the outlier
 _OUTLIER_WINDOW: Final = 5  # in cycles; a change that has lasted for three cycles is part of the season
-# in median absolute deviations, or 5 to 6 standard deviations of normal noise
+# In median absolute deviations. This equals five to six standard deviations of normal noise.
 _OUTLIER_THRESHOLD: Final = 10.0
 _EVALUATIONS_PER_PERIOD: Final = 10
 """LOESS is evaluated this often per period and interpolated in between, as in R. STL then takes linear time."""

@@ -26,7 +26,7 @@ _MIN_READINGS: Final = 12  # fewer give the tests no power
 _MAX_PEAKS: Final = 3  # the number of the periodogram's peaks that are tested
 _MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
 _JUMP_THRESHOLD: Final = 4.0  # in standard deviations of the step-to-step changes; noise rarely reaches this
-# the fraction of cycles that must jump; a job that skips more has a longer period
+# The fraction of cycles that must have the jump. A job that skips more cycles really has a longer period.
 _MIN_JUMP_SHARE: Final = 0.75
 _ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
 

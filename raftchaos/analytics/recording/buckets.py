@@ -63,7 +63,7 @@ class Ring:
         self.gauge_sums = np.zeros((len(GAUGES), self.size))
         self.gauge_counts = np.zeros((len(GAUGES), self.size), dtype=np.uint32)
         self.latencies = LatencyStore()
-        self.share = resolution.memory_share
+        self.memory_share = resolution.memory_share
         self._max_count = min(int(np.iinfo(self.counts.dtype).max), MAX_COUNT)  # Counts saturate at this value.
 
     def retains(self, numbers: Ints, present: float) -> npt.NDArray[np.bool_]:

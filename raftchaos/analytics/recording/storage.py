@@ -51,7 +51,7 @@ def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
             raise HostEnvironmentError(
                 f"{error}; the file cannot be moved aside: {rename_error.strerror}"
             ) from rename_error
-        log.error("%s; it was set aside as %s, and a new recording was started", error, damaged_path)
+        log.error("%s; the file was set aside as %s, and a new recording was started", error, damaged_path)
         return ChaosAnalytics(clock)
 
 

@@ -337,7 +337,7 @@ class ChaosAnalytics:
             self._columns_used = used_column_count
             histogram_bytes = _MEMORY_BUDGET_BYTES - used_column_count * sum(ring.column_bytes for ring in self._rings)
             for ring in self._rings:
-                ring.latencies.set_budget(int(histogram_bytes * ring.share))
+                ring.latencies.set_budget(int(histogram_bytes * ring.memory_share))
 
     def _update_histogram_owners(self) -> None:
         owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.selected]

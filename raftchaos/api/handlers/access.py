@@ -1,4 +1,8 @@
-"""Handlers for sessions, tokens, client certificates and certificate authorities (CAs)."""
+"""Handlers for sessions, tokens, client certificates and certificate authorities (CAs).
+
+An *API token* authenticates requests, and a *join token* lets a new member join the cluster. A response's *envelope*
+gives the Raft index of its data.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +41,8 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the caller's name and role, or 401 if the request has no credentials."""
     caller = CALLER.get()
     if caller is None:
-        # A raised error would count as a failed login, but the console calls this just to decide whether to show its
-        # sign-in form.
+        # Return the error instead of raising it, which would count as a failed login. The console calls this route only
+        # to decide whether to show its sign-in form.
         return problem_response(Unauthenticated("you are not signed in", hint="sign in with a token"))
     token = context.services.state.access.tokens.get(caller.token)
     view = SessionView(

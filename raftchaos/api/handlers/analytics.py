@@ -1,4 +1,7 @@
-"""Handlers that query this peer's analyst process about the metrics that it has recorded."""
+"""Handlers that query the *analyst*, the child process that records and analyzes this node's metrics.
+
+A *task* is an accepted experiment, and its *impact* is the change in latency and errors that its faults caused.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,10 @@ _MAX_STEP_SECONDS: Final = 86_400
 _MAX_TIME_SECONDS: Final = 2**35  # About 1,000 years. The bound also rejects infinity and timestamps in milliseconds.
 _DEFAULT_HORIZON_MINUTES: Final = 30
 _LOOKBACK_FACTOR: Final = 6
-"""How far back to look for other tasks' faults, as a multiple of the task's duration (at least an hour)."""
+"""How far back to look for other tasks' faults, as a multiple of the task's duration.
+
+A task that is shorter than an hour counts as lasting an hour.
+"""
 
 _HOUR_SECONDS = 3600.0
 
@@ -92,7 +98,8 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     task = request.match_info["id"]
     now_ms = context.now_ms()
     start, end = fault_period(find_task(read.state, task, now_ms), now_ms)
-    faults = other_fault_periods(read.state, task, start - _LOOKBACK_FACTOR * max(_HOUR_SECONDS, end - start), now_ms)
+    lookback_seconds = _LOOKBACK_FACTOR * max(_HOUR_SECONDS, end - start)
+    faults = other_fault_periods(read.state, task, start - lookback_seconds, now_ms)
     return await _query_analyst(context, "impact", start=start, end=end, faults=faults)
 
 

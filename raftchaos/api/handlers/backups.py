@@ -21,7 +21,7 @@ async def backup(context: Context, request: web.Request) -> web.StreamResponse:
 
     The file is sent in chunks. A client that stops reading for `limits.SSE_WRITE_TIMEOUT` seconds is disconnected.
     """
-    await read_state(context, request)
+    await read_state(context, request)  # Wait until the state is as current as the request demands.
     if context.backups_in_progress >= _MAX_CONCURRENT_BACKUPS:
         raise Busy(f"this peer is already sending {context.backups_in_progress} backups, which is the maximum")
     context.backups_in_progress += 1

@@ -25,7 +25,7 @@ from raftchaos.report.html import SCRIPT_HASH, STYLE_HASH
 STATIC_DIRECTORY: Final = Path(__file__).parents[2] / "console" / "static"
 INDEX_FILE: Final = "index.html"
 
-_CONTENT_SECURITY_POLICY: Final = (  # The policy also covers reports, which the console opens.
+_CONTENT_SECURITY_POLICY: Final = (  # The policy also covers the HTML reports that the console opens.
     f"default-src 'none'; script-src 'self' {SCRIPT_HASH}; style-src 'self' {STYLE_HASH}; img-src 'self' data:; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
@@ -37,11 +37,11 @@ _HEADERS: Final = {
 }
 
 _FAIR_QUEUE: Final = CpuBudget(cpu_share=0.05, burst_seconds=0.1)
-"""Limits the time spent on these anonymous requests, since encrypting a large file takes about a millisecond."""
+"""Limits the CPU time spent on these anonymous requests. Sending a large file over TLS takes about a millisecond."""
 
 
 class _StaticFile(NamedTuple):
-    """A file that is compressed and hashed in advance, so that anonymous requests cost the peer little."""
+    """A file that is compressed and hashed in advance, so that anonymous requests are cheap to serve."""
 
     content: bytes
     compressed: bytes
@@ -76,7 +76,7 @@ async def serve_static_file(request: web.Request, name: str) -> web.StreamRespon
     else:
         response.body = static_file.content
     await response.prepare(request)
-    await response.write_eof()  # Sending it here lets the fair queue account for the time.
+    await response.write_eof()  # Send the body here, so that the time counts against `_FAIR_QUEUE`.
     return response
 
 

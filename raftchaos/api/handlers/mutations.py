@@ -1,5 +1,9 @@
 """Handlers that change tasks, nodes, halts and proxies.
 
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *halt* is an emergency stop that
+reverts all faults. A *peer* is the running `raftchaos peer` of a node. A response's *envelope* gives the Raft index of
+its data.
+
 Clients may retry these requests: a repeated request has no further effect, provided that any id in it is the same.
 """
 
@@ -47,7 +51,9 @@ async def submit(context: Context, request: web.Request) -> web.StreamResponse:
     requested_id = validate_task_id(body.id) if body.id else ""
     orchestration, schedule = await resolve_submission(context, body)
     if schedule is not None:
-        raise UsageError("the document has a schedule, so it does not run now", hint="send it to POST /schedules")
+        raise UsageError(
+            "the document has a schedule, so it does not run now", hint="send it to POST /schedules instead"
+        )
     return await submit_and_respond(
         context, requested_id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration
     )
@@ -65,11 +71,14 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
-    """Show what an experiment would do now (a dry run). The nodes check it only if the caller is an operator."""
+    """Show what an experiment would do now (a dry run). The target nodes are asked to check the experiment only if the
+    caller is an operator.
+    """
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     caller = CALLER.get()
     pod_lookup_error = None
-    is_operator = caller is not None and caller.allows(Role.OPERATOR)  # Peers may run their checks as root.
+    # The nodes may run their checks as root, so a viewer must not be able to trigger them.
+    is_operator = caller is not None and caller.allows(Role.OPERATOR)
     try:
         if is_operator:
             orchestration = await context.services.resolve_pods(orchestration)
@@ -86,6 +95,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     if view.accepted and is_operator:
         try:
             actions_by_step = await context.services.check_targets("", orchestration)
+            # `deeds` says what the step would do on each node, and `asked` that the nodes have checked the experiment.
             steps = [
                 replace(step, deeds=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
@@ -176,7 +186,7 @@ def _check_may_join(context: Context, body: JoinBody) -> None:
     ):
         raise Unauthenticated(
             "the join token is unknown, has expired or was revoked",
-            hint="make a new one with `raftchaos token create --join` on a peer's machine",
+            hint="create a new one with `raftchaos token create --join` on a peer's machine",
         )
 
 
@@ -195,8 +205,8 @@ async def resume(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
-    """Start a proxy. With `certificate` (a path on the node, or `auto`) and `key`, it terminates TLS. `upstream` may be
-    `https://…`. With `cluster`, each server that the upstream announces also gets a proxy.
+    """Start a proxy. With `certificate` (a path on the node, or `auto`) and `key`, the proxy terminates TLS. `upstream`
+    may be `https://…`. With `cluster`, each server that the upstream announces also gets a proxy.
     """
     body = await parse_body(request, ProxyBody)
     tls_options = body.certificate, body.key, body.ca, body.client_certificate, body.tls
@@ -228,13 +238,14 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
     submission = await context.validator_pool.validate_submission(
         caller_key(), DOCUMENT_SOURCE, document, body.scenarios
     )
+    # `mandate` is the Kubernetes user on whose behalf the experiment is submitted, if any.
     orchestration = replace(submission.orchestration, impersonation=body.mandate)
     schedule = None if submission.schedule is None else replace(submission.schedule, orchestration=orchestration)
     return orchestration, schedule
 
 
 def _task_id_from_path(context: Context, request: web.Request) -> str:
-    """Return the task id in the path, without checking that it exists, since this peer may lag behind the log."""
+    """Return the task id in the path. It is not looked up, because this peer's copy of the state may be out of date."""
     return validate_task_id(request.match_info["id"])
 
 
@@ -286,19 +297,21 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrchestration:
-    """Return the experiment of a finished task from the record of any node.
+    """Return the experiment of a finished task from the record that any node keeps of that task.
 
-    The replicated state has only a summary. The nodes' records have the whole experiment, but without its secrets.
+    The replicated state has only a summary of a finished task. A node's record has the whole experiment, except for any
+    secrets in it.
 
     Raises:
-        Refused: No node has the experiment any longer, or it contained secrets.
+        Refused: No node has the experiment any longer, or the experiment contained secrets.
     """
     services = context.services
     expected_fingerprint = decode_summary(services.state.finished_tasks[task]).fingerprint
     local_record = await services.records.read(task)
     records = [local_record] if local_record is not None else []
     if local_record is None:
-        peer_responses = await services.peers.query_all(f"report/{task}", {"asked": "true"}, {*services.state.nodes})
+        query = {"asked": "true"}  # Include the task's experiment in the response.
+        peer_responses = await services.peers.query_all(f"report/{task}", query, {*services.state.nodes})
         records = [unpack(data, TaskRecord) for data in peer_responses.answers.values() if data]
     orchestration = next(
         (record.task_with_runs.task.orchestration for record in records if record.task_with_runs is not None), None

@@ -1,4 +1,9 @@
-"""Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks."""
+"""Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks.
+
+A *peer* is the running `raftchaos peer` of a node. A *task* is an accepted experiment, and a *run* is one step of a
+task on one node. A *halt* is an emergency stop. The *undo journal* records how to revert each active fault. A
+response's *envelope* gives the Raft index of its data and says whether the data may be stale.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +75,8 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
     view = find_task(read.state, request.match_info["id"], context.now_ms())
-    # The findings of most explorations do not fit into a task's summary; `shed` lists the dropped details.
+    # An exploration is an automatic search for weak spots. Its findings rarely fit into the stored summary of a task,
+    # and `shed` then lists what was omitted. This node's own record of the task has all findings.
     if view.exploration is not None and view.shed:
         record = await context.services.records.read(view.id)
         view = finished_task_view(
@@ -90,7 +96,9 @@ async def proxies(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def faults(context: Context, request: web.Request) -> web.StreamResponse:
-    """List the fault types with the schemas of their parameters, and why this machine cannot inject some of them."""
+    """List the fault types with the schemas of their parameters. For each type that this machine cannot inject, give
+    the reason.
+    """
     unsupported_reasons = context.services.unsupported_faults
     all_types = await asyncio.to_thread(fault_types)  # The first call is slow and must not block the event loop.
     views = tuple(
@@ -100,7 +108,7 @@ async def faults(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def active_faults(context: Context, request: web.Request) -> web.StreamResponse:
-    """List the active faults of a node, compared with its undo journal; `mark` shows differences."""
+    """List the active faults of a node, compared with its undo journal. The field `mark` flags each difference."""
     fault_states = tuple(await context.services.observed_faults())
     return json_response(ObservedFaults(context.services.name, fault_states, **_local_envelope(context)))
 

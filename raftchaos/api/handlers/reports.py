@@ -1,10 +1,12 @@
 """Handlers for the report of a task.
 
-Each node keeps its own record of a task (`TaskRecord`), with the traffic and the probe results that it observed. The
-peer that receives the request fetches the records of all other nodes and merges them into the report.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. Each node keeps its own *record* of a
+task (`TaskRecord`), with the traffic and the probe results that the node observed. The node that receives the request
+fetches the records of all other nodes from their *peers* (their raftchaos processes), and merges the records into the
+report. The report's timeline is divided into *spans* of equal length.
 
-A record's field `asked` holds the *submission*: the complete task with its runs. It is the same on every node, so it is
-fetched from other nodes only if the local node has no record.
+A record's field `task_with_runs` holds the complete task with its runs. This part is the same on every node, so it is
+fetched from other nodes only if the local node has no record. The query parameter `asked=true` requests it.
 """
 
 from __future__ import annotations
@@ -82,8 +84,8 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
         if request.query.get("soFar") == "true":
             return replace(await _build_interim_report(context, view), **read.envelope)
         raise Refused(
-            f"the task {task} is {view.status}: its report is made when it has ended",
-            hint=RunCommand("to wait for that", f"raftchaos task watch {task}"),
+            f"the task {task} is {view.status}; its report is available only after the task has ended",
+            hint=RunCommand("to wait for the task to end", f"raftchaos task watch {task}"),
         )
     local_record = await services.records.read(task)
     query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
@@ -96,7 +98,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
-    """Return the report of a running task, up to the time for which all nodes have delivered their samples."""
+    """Return the report of a running task. It ends a little before now, so that all nodes have delivered their data."""
     services = context.services
     until_ms = context.now_ms() - int(SAMPLE_DELIVERY_SECONDS * 1000)
     local_record = await services.records.read_unfinished(view.id, until_ms)
@@ -119,7 +121,7 @@ async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, 
         local_response = await services.analyst.query("anomalies", since=float(since))
         peer_responses = await services.peers.query_all("anomalies", {"since": str(since)})
     except RaftchaosError as error:
-        LOGGER.warning("a report lacks anomalies: %s", error)
+        LOGGER.warning("could not fetch the anomalies for a report: %s", error)
         return None
     merged = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), anomalies_of_peers, {**peer_responses.answers, services.name: local_response}
@@ -128,13 +130,13 @@ async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, 
 
 
 def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
-    """Merge the JSON responses of peers, keyed by node name. Skip invalid or misattributed responses."""
+    """Merge the JSON responses of peers, given by node name. Skip a response that is invalid or names another node."""
     by_node = {}
     for node, data in responses.items():
         try:
             decoded = msgspec.json.decode(data, type=Anomalies)
         except (ValueError, RecursionError) as error:
-            LOGGER.warning("a report lacks the anomalies of %s: %.200s", node, error)
+            LOGGER.warning("could not decode the anomalies of %s for a report: %.200s", node, error)
             continue
         if decoded.node == node:
             by_node[node] = decoded.anomalies
@@ -165,24 +167,27 @@ def merge_report(
     Args:
         name: The name of this node.
     """
-    records, missing = _decode_records(name, local_record, peer_responses)
-    submission = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
-    spans = SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, summary.ended_ms)
-    task = finished_task_view(summary, submission, now_ms)
+    records, missing_reasons = _decode_records(name, local_record, peer_responses)
+    task_with_runs = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
+    spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
+    task = finished_task_view(summary, task_with_runs, now_ms)
+    # A run with `granted_ms` was allowed to start, and so may have injected faults.
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
-    return _assemble_report(task, submission, spans, faults_end_ms, records, missing)
+    return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
 
 
 def merge_interim_report(
     name: str, local_record: TaskRecord | None, peer_responses: FanoutResult, task: TaskView, until_ms: int
 ) -> TaskReport:
     """Return the report of a running task up to `until_ms`."""
-    records, missing = _decode_records(name, local_record, peer_responses)
-    submission = local_record.task_with_runs if local_record is not None else None
+    records, missing_reasons = _decode_records(name, local_record, peer_responses)
+    task_with_runs = local_record.task_with_runs if local_record is not None else None
     spans = (
-        SpanGrid(0, 1000, 0) if submission is None else SpanGrid.for_task(submission.task, until_ms, MAX_LIVE_SECONDS)
+        SpanGrid(0, 1000, 0)
+        if task_with_runs is None
+        else SpanGrid.for_task(task_with_runs.task, until_ms, MAX_LIVE_SECONDS)
     )
-    return _assemble_report(task, submission, spans, task.recovering_ms, records, missing)
+    return _assemble_report(task, task_with_runs, spans, task.recovering_ms, records, missing_reasons)
 
 
 def _decode_records(
@@ -190,44 +195,46 @@ def _decode_records(
 ) -> tuple[list[TaskRecord], dict[str, str]]:
     """Return the records of the nodes that have one, and for each other node the reason why it is missing."""
     records = [] if local_record is None else [local_record]
-    missing = dict(peer_responses.unanswered)
+    missing_reasons = dict(peer_responses.unanswered)
     if local_record is None:
-        missing[name] = _NO_RECORD_REASON
+        missing_reasons[name] = _NO_RECORD_REASON
     for node, data in peer_responses.answers.items():
         try:
             if data:
                 records.append(unpack(data, TaskRecord))
             else:
-                missing[node] = _NO_RECORD_REASON
+                missing_reasons[node] = _NO_RECORD_REASON
         except ValueError as error:
-            missing[node] = f"the node's response is unreadable, possibly because it runs another release: {error}"
-    return records, missing
+            missing_reasons[node] = (
+                f"the node's response is unreadable, possibly because it runs another release: {error}"
+            )
+    return records, missing_reasons
 
 
 def _assemble_report(
     task: TaskView,
-    submission: TaskWithRuns | None,
+    task_with_runs: TaskWithRuns | None,
     spans: SpanGrid,
     faults_end_ms: int,
     records: Sequence[TaskRecord],
-    missing: Mapping[str, str],
+    missing_reasons: Mapping[str, str],
 ) -> TaskReport:
     return TaskReport(
         task=task,
         sentence=explain_verdict(task),
-        experiment=None if submission is None else submission.task.orchestration,
+        experiment=None if task_with_runs is None else task_with_runs.task.orchestration,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
         off_ms=faults_end_ms,
         traffic=merge_traffic(
             spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES
         ),
-        probes=() if submission is None else merge_probes(spans, submission, records),
+        probes=() if task_with_runs is None else merge_probes(spans, task_with_runs, records),
         operations=merge_recorded_operations(operation for record in records for operation in record.operations),
         anomalies=None,
         nodes=tuple(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
         ),
-        missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing.items())),
+        missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
         search=summarize_search(task),
     )

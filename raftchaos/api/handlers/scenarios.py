@@ -20,6 +20,6 @@ async def templates(context: Context, request: web.Request) -> web.StreamRespons
 @lru_cache(1)
 def _load_templates() -> tuple[Template, ...]:
     return tuple(
-        Template(name, question, builtin_scenarios.read_yaml(name) or "")
-        for name, question in builtin_scenarios.descriptions().items()
+        Template(name, description, builtin_scenarios.read_yaml(name) or "")
+        for name, description in builtin_scenarios.descriptions().items()
     )

@@ -1,4 +1,8 @@
-"""Handlers for schedules, which start tasks automatically, and freezes, during which no task is accepted."""
+"""Handlers for schedules, which start tasks automatically, and freezes, during which no task is accepted.
+
+A *task* is an accepted experiment. A *firing* is one occasion on which a schedule was due. A response's *envelope*
+gives the Raft index of its data.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, PreviewBody)
     _, new_schedule = await resolve_submission(context, body)
     if new_schedule is None:
-        raise UsageError("the document has no schedule", hint="POST /tasks runs it now")
+        raise UsageError("the document has no schedule", hint="to run it now, send it to POST /tasks")
     new_schedule = replace(
         new_schedule, next_due_ms=next_due_ms(new_schedule.timing, context.now_ms(), new_schedule.name)
     )
@@ -175,13 +179,13 @@ def _upcoming_times(schedule: Schedule) -> Iterator[int]:
         due_ms = next_due_ms(schedule.timing, due_ms, schedule.name)
 
 
-def _describe_timing(when: ScheduleTiming) -> str:
-    if when.cron:
-        return when.cron
-    if when.at_ms:
+def _describe_timing(timing: ScheduleTiming) -> str:
+    if timing.cron:
+        return timing.cron
+    if timing.at_ms:
         return "once"
-    interval = f"every {_format_duration(when.mean_seconds)} on average"
-    return f"{interval}, {when.window}" if when.window else interval
+    interval = f"every {_format_duration(timing.mean_seconds)} on average"
+    return f"{interval}, {timing.window}" if timing.window else interval
 
 
 def _freeze_views(freezes_by_id: dict[str, Freeze], now_ms: int) -> tuple[FreezeView, ...]:
@@ -192,6 +196,6 @@ def _freeze_views(freezes_by_id: dict[str, Freeze], now_ms: int) -> tuple[Freeze
 
 
 def _format_duration(seconds: float) -> str:
-    """Format a duration between a minute and a year, in the largest unit that fits into it twice."""
+    """Format a duration between a minute and a year, in the largest unit that gives a number of at least 2."""
     unit_seconds, unit = next((length, name) for length, name in _TIME_UNITS if seconds >= 2 * length)
     return f"{seconds / unit_seconds:.3g} {unit}"

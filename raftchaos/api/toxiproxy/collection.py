@@ -1,11 +1,14 @@
 """The operations of toxiproxy's API on the node's proxies and their toxics.
 
-A proxy that is created disabled is *unbound*: it exists only in this collection, has no port, and is not yet a proxy of
-the node. Once it has been enabled, it keeps its port even while disabled, so that it can always be enabled again. It
-becomes unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
+A *toxic* is toxiproxy's term for a fault on a proxy. A *client* is a program that uses toxiproxy's API, and the *peer*
+is the raftchaos process that serves it.
 
-Clients may use names that are invalid on a node. `ProxyRecord.toxiproxy_name` holds the client's name for such a proxy, and
-`internal_proxy_name` returns the name that the node uses.
+A proxy that is created disabled is *unbound*: it exists only in this collection, and has no port. Enabling the proxy
+*binds* it. From then on it keeps its port even while disabled, so that it can always be enabled again. It becomes
+unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
+
+Clients may use proxy names that raftchaos does not allow. `ProxyRecord.toxiproxy_name` holds the client's name for such
+a proxy, and `internal_proxy_name` returns the name that raftchaos uses.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ class ProxyDefinition:
 class ProxyCollection:
     """All proxies of a peer, as toxiproxy's clients see them.
 
-    Changes are serialized by a lock. A toxic disappears when the peer reverts its fault by itself.
+    Changes are serialized by a lock. If the peer reverts a toxic's fault on its own, the toxic disappears.
     """
 
     def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
@@ -64,7 +67,8 @@ class ProxyCollection:
         self._unbound: dict[str, ProxyDefinition] = {}
         self._bound_since_start: set[str] = set()  # Proxies that clients have bound since the peer started.
         self._toxics: dict[str, dict[str, Toxic]] = {}  # By proxy and name, in order of creation.
-        self._disabling_fault_keys: dict[str, str] = {}  # By proxy.
+        # For each disabled proxy, the key of the injected faults that block its connections.
+        self._disabling_fault_keys: dict[str, str] = {}
         self._last_toxic_order = 0
         self._lock = asyncio.Lock()
 
@@ -159,22 +163,25 @@ class ProxyCollection:
             for number, item in enumerate(body, 1)
         ]
         async with self._lock:
-            added = False
+            has_added_proxy = False
             try:
                 for definition in proxies:
                     current = self._find(definition.name)
                     if current is None:
                         await self._add(definition, persist=False)
-                        added = True
+                        has_added_proxy = True
                     elif await self._needs_replacement(current, definition):
                         await self._replace(definition)
                     populated.append(self.proxy(definition.name))
             finally:
-                if added:  # Persist all new proxies with a single write to disk.
+                if has_added_proxy:  # Persist all new proxies with a single write to disk.
                     await self._proxies.persist()
 
     async def reset(self) -> None:
-        """Enable all proxies and remove all toxics. If a proxy cannot listen, finish the rest, then raise."""
+        """Enable all proxies and remove all toxics.
+
+        If a proxy cannot listen, the remaining proxies are still reset, and the first error is raised at the end.
+        """
         first_error: RaftchaosError | None = None
         async with self._lock:
             for name, proxy in self._definitions().items():
@@ -198,7 +205,7 @@ class ProxyCollection:
             NotFound: The proxy does not exist.
             UsageError: The body is invalid.
             Conflict: The proxy has a toxic of that name.
-            Halted: A halt is in force.
+            Halted: An emergency stop is in force.
         """
         async with self._lock:
             self._require_proxy(proxy)
@@ -206,10 +213,9 @@ class ProxyCollection:
             if toxic.name in self._current_toxics(proxy):
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
-            if (
-                len(self._faults.types_and_proxies()) + sum(len(self._current_toxics(name)) for name in self._unbound)
-                >= limits.MAX_TOXICS
-            ):
+            injected_count = len(self._faults.types_and_proxies())
+            unbound_count = sum(len(self._current_toxics(name)) for name in self._unbound)
+            if injected_count + unbound_count >= limits.MAX_TOXICS:
                 raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
             self._last_toxic_order += 1
             return await self._apply_toxic(proxy, replace(toxic, order=self._last_toxic_order))
@@ -238,11 +244,11 @@ class ProxyCollection:
 
     def _definitions(self) -> dict[str, ProxyDefinition]:
         """Return all proxies, bound or not, by the names that clients use."""
-        bound = {}
+        bound_proxies = {}
         for record in self._proxies.proxies():
             name = record.toxiproxy_name or record.name
-            bound[name] = ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
-        return {**self._unbound, **bound}
+            bound_proxies[name] = ProxyDefinition(name, record.listen, record.upstream, self._is_enabled(name))
+        return {**self._unbound, **bound_proxies}
 
     def _is_from_previous_run(self, name: str) -> bool:
         """Return whether a client created this proxy before the peer last started.
@@ -303,8 +309,10 @@ class ProxyCollection:
             for record in self._proxies.proxies()
             if record.name == internal_proxy_name(proxy)
         ):
-            reason = f"the proxy {proxy} speaks TLS, so its toxics accept no strings, but {text_attributes[0]} has one"
-            raise Refused(f"{reason}; this API has no authentication, so use `raftchaos fault inject`")
+            raise Refused(
+                f"the proxy {proxy} uses TLS, so its toxics must not contain free text, but the attribute "
+                f"{text_attributes[0]} does; this API has no authentication, so use `raftchaos fault inject`"
+            )
         if toxic.key in self._faults.types_and_proxies():
             await self._faults.replace_all(toxic.key, toxic.faults())
         elif proxy not in self._unbound:
@@ -366,21 +374,20 @@ class ProxyCollection:
         self._toxics.pop(name, None)
 
     async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
-        """Call `bind`. If that fails, unbind any disabled, client-created proxy that holds the port, and retry."""
+        """Call `bind`. If that fails and a client's disabled proxy holds the port, unbind that proxy and retry."""
         try:
             return await bind()
         except HostEnvironmentError:
-            disabled = [
+            port = _port_of(definition.listen)
+            disabled_proxies = [
                 proxy
                 for proxy in self._definitions().values()
                 if not proxy.enabled and proxy.name in self._bound_since_start - {definition.name}
             ]
-            holders = [
-                proxy for proxy in disabled if proxy.listen.rpartition(":")[2] == definition.listen.rpartition(":")[2]
-            ]
-            if not holders:
+            port_holders = [proxy for proxy in disabled_proxies if _port_of(proxy.listen) == port]
+            if not port_holders:
                 raise
-            for holder in holders:
+            for holder in port_holders:
                 await self._unbind(holder)
             return await bind()
 
@@ -440,7 +447,9 @@ def _listen_address(listen: str) -> str:
     """Return the address to bind. A missing host or `0.0.0.0` means all IPv4 and IPv6 addresses, as in toxiproxy."""
     listen = _with_numeric_port(listen)
     host, colon, port = listen.rpartition(":")
-    return f"[::]:{port or 0}" if host in ("", "0.0.0.0") and (colon or not listen) else listen
+    has_wildcard_host = host in ("", "0.0.0.0")
+    is_single_word = bool(listen) and not colon  # Such an address is invalid, and is rejected later.
+    return f"[::]:{port or 0}" if has_wildcard_host and not is_single_word else listen
 
 
 def _upstream_address(upstream: str) -> str:
@@ -457,5 +466,11 @@ def _with_numeric_port(address: str) -> str:
     return address
 
 
+def _port_of(address: str) -> str:
+    _, _, port = address.rpartition(":")
+    return port
+
+
 def _has_numeric_host(listen: str) -> bool:
-    return is_ip_address(listen.rpartition(":")[0].strip("[]"))
+    host, _, _ = listen.rpartition(":")
+    return is_ip_address(host.strip("[]"))

@@ -1,6 +1,9 @@
-"""toxiproxy's error messages, which its clients compare, and the parsing of JSON bodies by its rules.
+"""The error messages of toxiproxy's API, and the parsing of JSON bodies by toxiproxy's rules.
 
-toxiproxy accepts any name for a proxy, so `internal_proxy_name` maps its names to those that a node accepts.
+The messages copy toxiproxy's wording, because its client libraries compare them. A *toxic* is toxiproxy's term for a
+fault, and its *stream* is the direction that it affects.
+
+toxiproxy accepts any name for a proxy, so `internal_proxy_name` maps such names to names that raftchaos accepts.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ _NAME_HASH_DIGITS = 12
 
 
 def internal_proxy_name(client_name: str) -> str:
-    """Return the node's name for a client's proxy: the same name if it is valid, otherwise one derived from it."""
+    """Return the name that raftchaos uses for a client's proxy: the client's name if valid, or else a derived one."""
     if is_proxy_name(client_name):
         return client_name
     digest = hashlib.sha256(client_name.encode()).hexdigest()[:_NAME_HASH_DIGITS]

@@ -34,7 +34,7 @@ _COUNTERS = (
 
 
 def render_metrics(proxies: Iterable[ProxyRecord]) -> str:
-    """Return the metrics of the proxies. A proxy has no samples while the data plane is down."""
+    """Return the metrics of the proxies. There are no samples while the process that runs the proxies is down."""
     proxy_list = list(proxies)
     return "".join(line for counter in _COUNTERS for line in _family_lines(counter, proxy_list))
 

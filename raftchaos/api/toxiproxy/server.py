@@ -1,4 +1,4 @@
-"""The HTTP server for toxiproxy's API."""
+"""The HTTP server for toxiproxy's API. A *toxic* is toxiproxy's term for a fault on a proxy."""
 
 from __future__ import annotations
 
@@ -97,8 +97,9 @@ class ToxiproxyServer:
         if request.headers.get("User-Agent", "").startswith(BROWSER_USER_AGENT_PREFIX) or "Origin" in request.headers:
             return web.Response(text="User agent not allowed\n", status=403)
         try:
-            # Only on loopback does the server know all the host names by which it can be reached.
-            local_address = request.get_extra_info("sockname", ("",))[0]
+            # The Host header is checked only on loopback. On other addresses, the server cannot know all of its own
+            # names.
+            local_address, *_ = request.get_extra_info("sockname", ("",))
             if is_loopback(local_address):
                 check_same_origin(request, self._hosts)
             # There are no credentials, so every client counts as authenticated.
@@ -184,7 +185,8 @@ async def _read_json(request: web.Request) -> Any:
 
 
 def _json_response(data: Any, status: int = 200) -> web.Response:
-    text = json.dumps(data, separators=(",", ":"))  # No spaces, because scripts search for "enabled":true.
+    # Omit spaces, because users' scripts grep for "enabled":true.
+    text = json.dumps(data, separators=(",", ":"))
     return web.Response(body=text.encode(), status=status, content_type="application/json")
 
 

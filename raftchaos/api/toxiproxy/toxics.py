@@ -1,8 +1,11 @@
 """Parsing of toxiproxy's toxics, and their translation into equivalent faults.
 
+A *toxic* is toxiproxy's term for a fault on a proxy. Its *stream* is the direction that it affects, and its *toxicity*
+is the probability that it applies.
+
 The *standard* toxics have toxiproxy's attribute names and units. Every other proxy fault of raftchaos is available as
-an *extension* toxic, whose attributes are the fault's parameters. A test in any language can thus inject it with an
-existing toxiproxy client.
+an *extension* toxic, whose attributes are the fault's parameters. A test in any language can thus inject any of these
+faults with an existing toxiproxy client.
 """
 
 from __future__ import annotations
@@ -28,7 +31,8 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.schema.base import document_fields
 from raftchaos.model.schema.validator import parse_model_or_raise
 
-_MAX_SLICE_BYTES: Final = 64 * 1024  # The slicer hardly ever reads more than this at once.
+# The slicer rarely gets more data at once, so larger slices are pointless.
+_MAX_SLICE_BYTES: Final = 64 * 1024
 _STREAMS: Final = ("upstream", "downstream")
 
 
@@ -66,7 +70,7 @@ class Toxic:
     toxicity: float
     attributes: Mapping[str, Any]
     order: int = 0
-    """The position of the toxic among all toxics of the peer. An update does not change it."""
+    """The position of the toxic among all toxics, in order of creation. An update does not change it."""
     key: str = ""
     """The key of the toxic's injected fault, or "" before it is injected."""
 
@@ -85,22 +89,27 @@ class Toxic:
             return []
         parameters_type = FAULTS[self.type].parameters
         parameters = parse_model_or_raise(parameters_type, self.attributes).to_document()
-        not_enumerated = (
-            field.key
-            for field in document_fields(parameters_type)
-            if get_origin(get_args(field.type)[0]) is not Literal
-        )
-        return [name for name in not_enumerated if name in self.attributes and not _is_numeric(parameters.get(name))]
+        names = []
+        for field in document_fields(parameters_type):
+            value_type = get_args(field.type)[0]  # The field's type is `Annotated[value_type, ...]`.
+            is_enumerated = get_origin(value_type) is Literal
+            if not is_enumerated and field.key in self.attributes and not _is_numeric(parameters.get(field.key)):
+                names.append(field.key)
+        return names
 
     def faults(self) -> tuple[RequestedFault, ...]:
         """Return the faults that implement the toxic."""
         if self.type in EXTENSION_TYPES:
             all_parameters = parse_model_or_raise(FAULTS[self.type].parameters, self.attributes).to_document()
-            supported = {name: value for name, value in all_parameters.items() if name not in _EXCLUDED_PARAMETERS}
-            return (RequestedFault(self.type, {**supported, "probability": self.toxicity, "order": self.order}),)
+            supported_parameters = {
+                name: value for name, value in all_parameters.items() if name not in _EXCLUDED_PARAMETERS
+            }
+            return (
+                RequestedFault(self.type, {**supported_parameters, "probability": self.toxicity, "order": self.order}),
+            )
         fault_type, parameters = _TRANSLATORS[self.type](self.attributes)
-        common = {"probability": self.toxicity, "direction": self.stream.lower(), "order": self.order}
-        return (RequestedFault(fault_type, {**common, **parameters}),)
+        common_parameters = {"probability": self.toxicity, "direction": self.stream.lower(), "order": self.order}
+        return (RequestedFault(fault_type, {**common_parameters, **parameters}),)
 
 
 def _is_numeric(value: Any) -> bool:

@@ -39,5 +39,8 @@ BY_NAME: Final = {metric.name: metric for metric in (*METRICS, *operator.METRICS
 
 
 def max_series(nodes: int, running: int, ended: int, voters: int) -> int:
-    """Return the maximum number of series that a peer exports, given the numbers of nodes, tasks and voters."""
+    """Return the maximum number of series that one `raftchaos peer` exports.
+
+    The arguments are the numbers of nodes, running tasks, ended tasks and Raft voters.
+    """
     return sum(metric.max_series(nodes, running, ended, voters) for metric in METRICS)

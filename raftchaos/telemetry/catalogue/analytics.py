@@ -1,7 +1,7 @@
 """Metrics about the cluster's events, and about the anomalies and forecasts of this peer's analyst.
 
-The *analyst* is the child process that analyzes metrics. An *insight* is its forecast for half an hour ahead, and is
-*due* once that time has passed.
+A *peer* is a running `raftchaos peer`, and the *analyst* is its child process that analyzes metrics. An *insight* is a
+forecast for half an hour ahead, and is *due* once that time has passed.
 """
 
 from __future__ import annotations
@@ -75,14 +75,14 @@ METRICS: Final = (
         "raftchaos_forecast_error_ratio",
         "gauge",
         "ratio",
-        "Median forecast error of the most recent due insights, divided by the width of the 95 % interval on "
-        "the side of the error; above 1, the interval missed the actual value; NaN before the first is due",
+        "Median forecast error of the most recent due insights, relative to the distance from the prediction to the "
+        "end of its 95 % interval; above 1 if the interval missed the actual value; NaN until an insight is due",
     ),
     Metric(
         "raftchaos_forecast_coverage_ratio",
         "gauge",
         "ratio",
-        "Fraction of the most recent due insights whose 95 % interval contained the actual value; NaN before the first "
+        "Fraction of the most recent due insights whose 95 % interval contained the actual value; NaN until an insight "
         "is due",
     ),
     Metric(
@@ -126,8 +126,7 @@ METRICS: Final = (
         "gauge",
         "0 to 1",
         "Probability, according to the newest insight, that the resource is exhausted within half an hour; NaN "
-        "before the first "
-        "insight",
+        "before the first insight",
         {"metric": EXHAUSTIBLE_RESOURCES},
     ),
     Metric(

@@ -1,4 +1,9 @@
-"""Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease."""
+"""Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease.
+
+A *peer* is the running `raftchaos peer` of a node. Its *lease* is the time until which it may keep faults active
+without hearing from the leader; it renews the lease with *pings*. A *drained* node gets no new work, and a *halt* is an
+emergency stop.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +62,6 @@ METRICS: Final = (
         "gauge",
         "seconds",
         "Time since this peer sent the ping that last renewed its lease, which expires after "
-        f"{limits.LEASE_SECONDS:g} s; "
-        "NaN before the first lease",
+        f"{limits.LEASE_SECONDS:g} s; NaN before the first lease",
     ),
 )

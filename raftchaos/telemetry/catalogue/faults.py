@@ -1,5 +1,8 @@
 """Metrics about the faults that this peer injects and reverts, and about drift from its undo journal.
 
+A *peer* is a running `raftchaos peer`. A *task* is an accepted experiment, and a *run* is one step of a task on one
+node. The peer's *lease* is the time until which it may keep faults active without hearing from the leader.
+
 The *undo journal* is the file that records how to revert each active fault. A periodic *drift check* compares the
 journal with the faults that are really active on the machine.
 """
@@ -61,7 +64,7 @@ METRICS: Final = (
         "raftchaos_observed_faults",
         "gauge",
         "faults",
-        "Active faults that this peer read back from its processes and kernel, at the last drift check",
+        "Faults that this peer found to be active in its processes and kernel, at the last drift check",
         {"fault": FAULT_VALUES},
     ),
     Metric(
@@ -76,6 +79,6 @@ METRICS: Final = (
         "raftchaos_orphaned_faults",
         "gauge",
         "faults",
-        f"Faults of tasks that were read back as active without a lease, or without an undo record, {_IN_TWO_CHECKS}",
+        f"Faults of tasks that were found active without a lease or without an undo record {_IN_TWO_CHECKS}",
     ),
 )

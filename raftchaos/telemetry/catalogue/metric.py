@@ -1,4 +1,8 @@
-"""The declaration of a metric, including the values that its labels can take."""
+"""The declaration of a metric, including the values that its labels can take.
+
+A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment, and an
+*operation* is a named command or query that passes through a proxy.
+"""
 
 from __future__ import annotations
 
@@ -74,4 +78,5 @@ class Metric:
             values.max_values(nodes, running, ended, voters) if isinstance(values, DynamicLabel) else len(values)
             for values in self.labels.values()
         )
-        return math.prod(sizes) * (len(self.buckets) + 3 if self.buckets else 1)
+        series_per_label_set = len(self.buckets) + 3 if self.buckets else 1
+        return math.prod(sizes) * series_per_label_set

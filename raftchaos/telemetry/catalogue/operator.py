@@ -1,4 +1,4 @@
-"""Metrics of the Kubernetes operator. The operator exports them itself, and peers do not."""
+"""Metrics of the Kubernetes operator. Only the operator's process exports them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Metrics about tasks, their steps and their blast radius."""
+"""Metrics about tasks, their steps and their blast radius.
+
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *iteration* is one pass through
+all steps. The *blast radius* is the set of nodes that may have faults at the same time. A *peer* is the running
+`raftchaos peer` that exports the metrics.
+"""
 
 from __future__ import annotations
 

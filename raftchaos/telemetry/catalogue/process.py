@@ -1,4 +1,4 @@
-"""Metrics about the resource usage of this peer's processes."""
+"""Metrics about the resource usage of the processes of a *peer* (a running `raftchaos peer`)."""
 
 from __future__ import annotations
 
@@ -8,6 +8,11 @@ from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 from raftchaos.telemetry.catalogue.raft import LATE_BUCKETS
 
 COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
+"""The main process and its children.
+
+`proxy` runs the proxies, `reaper` reverts all faults if the main process dies, `analyst` analyzes metrics, `probes`
+checks the services under test, and `load` generates requests to them.
+"""
 
 METRICS: Final = (
     Metric(

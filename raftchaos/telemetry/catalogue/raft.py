@@ -1,4 +1,4 @@
-"""Metrics about Raft at this peer: quorum, log, latencies and the hash of the state."""
+"""Metrics about Raft at this *peer* (a running `raftchaos peer`): quorum, log, latencies and the state's hash."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ METRICS: Final = (
         "raftchaos_raft_quorum_margin",
         "gauge",
         "peers",
-        "Number of reachable voters that this peer can lose and still reach a majority; a negative value is the "
-        "number of voters missing for a majority",
+        "Number of reachable voters that this peer can lose and still reach a majority; if negative, the "
+        "number of additional voters that a majority needs",
     ),
     Metric("raftchaos_raft_voters", "gauge", "peers", "Voting members of the cluster"),
     Metric("raftchaos_raft_voters_reachable", "gauge", "peers", "Voters that this peer reaches, itself included"),

@@ -1,6 +1,6 @@
-"""Metrics about the traffic through this peer's proxies and the effects of faults on it.
+"""Metrics about the traffic through this node's proxies and the effects of faults on it.
 
-The data plane, which is the process that runs the proxies, counts from the time that it started.
+The counts start from zero whenever the process that runs the proxies starts.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ METRICS: Final = (
         "raftchaos_latency_observed_seconds",
         "histogram",
         "seconds",
-        "Time from the head of a request to the last byte of its response to the client, within 1 %; for "
-        "protocols that are not parsed, from the client's data to the first bytes of the response",
+        "Time from the arrival of a request's head until the last byte of the response was sent to the client, within "
+        "1 %; for protocols that are not parsed, from the client's data to the first bytes of the response",
         buckets=LATENCY_BUCKETS,
     ),
     Metric(
@@ -61,8 +61,8 @@ METRICS: Final = (
         "raftchaos_protocol_events_total",
         "counter",
         "requests, exchanges or connections",
-        "HTTP requests, exchanges in protocols that are not parsed (tcp), and connections of TLS, WebSockets and "
-        "HTTP/2, by protocol",
+        "Traffic by protocol: requests for HTTP, request-response exchanges for protocols that are not parsed (tcp), "
+        "and connections for TLS, WebSockets and HTTP/2",
         {"protocol": (*PROTOCOLS, OTHER)},
     ),
     Metric(

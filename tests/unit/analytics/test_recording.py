@@ -286,7 +286,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
         analytics.record_events([T0, T0], "request", endpoint=["/a"])
     with pytest.raises(UsageError, match="expected"):
         analytics.record_events([T0, math.nan], "request")
-    with pytest.raises(UsageError, match="expected"):
+    with pytest.raises(UsageError, match="unknown fields: .password.; the valid fields are"):
         ChaosEvent.from_mapping({"at": T0, "type": "request", "password": "x"})
     assert analytics.counts(T0, T0 + 1, 1)["type"] == {"request": 1}
 

@@ -200,7 +200,7 @@ async def test_the_client_shows_its_token_to_its_cluster_only(secured: SecuredPe
         with pytest.raises(Refused, match="which cluster"):
             await client.status()
     async with Client([secured.address], timeout=0.2) as client:
-        with pytest.raises(Unreachable, match="no login for it"):
+        with pytest.raises(Unreachable, match="you have not logged in to that address"):
             await client.status()
 
 

@@ -97,7 +97,7 @@ async def test_people_see_a_running_task(served: ServedPeers, document: dict[str
 
 async def test_there_is_no_report_before_the_end(served: ServedPeers, document: dict[str, object]) -> None:
     await served.client.submit(document, task_id="t")
-    with pytest.raises(Refused, match="its report is made when it has ended"):
+    with pytest.raises(Refused, match="its report is available only after the task has ended"):
         await served.client.report("t")
     with pytest.raises(NotFound):
         await served.client.report("other")

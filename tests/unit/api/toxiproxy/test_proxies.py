@@ -271,7 +271,7 @@ async def test_nor_can_his_toxics_read_or_redirect_it(api: ToxiproxyApiDriver, t
     for path in ("/proxies/pay/toxics", "/proxies/pay/toxics/first"):
         body = {"type": type_, "attributes": {"statusCode": None, **attributes}}
         status, answer = await api.call("POST", path, body)
-        assert (status, "accept no strings" in answer["error"]) == (409, True), path
+        assert (status, "must not contain free text" in answer["error"]) == (409, True), path
     assert api.proxy.on() == before
     await api.create()
     await api.add(type_, attributes=attributes)  # where he could be the service himself
