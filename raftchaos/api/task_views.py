@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from msgspec import convert
 from msgspec.structs import asdict, replace
 
 from raftchaos.core.evaluation.verdict import Conclusion
@@ -28,8 +27,10 @@ from raftchaos.model.api.tasks import (
     AssertionOutcome,
     BreachPoint,
     NodeOutcome,
+    ProbeCountsUnderFaults,
     ProbeOutcome,
     ReasonView,
+    ResponseTimes,
     RunView,
     ServiceOutcome,
     StepView,
@@ -42,7 +43,7 @@ from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.redaction import fault_view, redact_exploration, redact_findings
 from raftchaos.model.schema.errors import closest_match
-from raftchaos.model.state.evaluation import Evaluation
+from raftchaos.model.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.model.state.runs import Run, RunStatus
 from raftchaos.model.state.tasks import Task
 
@@ -252,7 +253,7 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
         recovered_ms=evaluation.recovered_ms,
         broken=describe(evaluation.recovery_failure),
         unknown=describe(evaluation.inconclusive_reason),
-        probes=convert(evaluation.probes, tuple[ProbeOutcome, ...], from_attributes=True),
+        probes=tuple(map(_probe_outcome, evaluation.probes)),
         assertions=tuple(
             AssertionOutcome(result.name, result.held, describe(result.reason), result.kind, reason_view(result.reason))
             for result in evaluation.assertions
@@ -261,9 +262,30 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     )
 
 
+def _probe_outcome(summary: StoredProbeSummary) -> ProbeOutcome:
+    counts = summary.counts_during_faults
+    return ProbeOutcome(
+        name=summary.name,
+        asked=summary.total,
+        bad=summary.failed,
+        unknown=summary.not_run,
+        found=summary.latest_value,
+        under=ProbeCountsUnderFaults(counts.asked, counts.bad, counts.outage_ms),
+        before=_response_times(summary.latency_before),
+        faults=_response_times(summary.latency_during),
+        after=_response_times(summary.latency_after),
+        below_ms=summary.latency_limit_ms,
+    )
+
+
+def _response_times(percentiles: ResponseTimePercentiles | None) -> ResponseTimes | None:
+    return None if percentiles is None else ResponseTimes(percentiles.p50, percentiles.p95, percentiles.p99)
+
+
 def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
     """Return the point of the experiment at which the service broke, if that is known."""
-    return convert(evaluation.breach, BreachPoint | None, from_attributes=True)
+    breach = evaluation.breach
+    return None if breach is None else BreachPoint(breach.step, breach.at_ms, breach.after_ms)
 
 
 def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:

@@ -185,7 +185,7 @@ MUTANTS = (
     Mutant(
         "unreverted runs count toward the blast radius",
         "core.planning.blast_radius:runs_in_blast_radius",
-        "unreverted",
+        "unreverted_runs",
         CORE,
         "return [run for run in state.runs.values() if run.live]",
     ),
@@ -761,7 +761,7 @@ MUTANTS = (
     ),
     # ---- verdicts
     Mutant("an experiment without a hypothesis cannot pass", "core.evaluation.verdict:_verdict", "BEFORE", JUDGED),
-    Mutant("a service that does not recover fails", "core.evaluation.verdict:_verdict", "broken", JUDGED),
+    Mutant("a service that does not recover fails", "core.evaluation.verdict:_verdict", "recovery_failure", JUDGED),
     Mutant(
         "one slow response is not a breach",
         "core.evaluation.slo:Objective._is_outage_significant",
@@ -837,15 +837,15 @@ MUTANTS = (
     Mutant(
         "a step is not repeated because its pods were replaced",
         "core.fsm.progress:Progress.pods_after_replacement",
-        "AGAIN",
+        "RETRY_PENDING",
         "unit/core/test_replaced.py",
         "self.state(step, pod.node) is SlotState.OPEN",
     ),
     Mutant(
         "a replaced target runs for the remaining time",
         "core.fsm.run_reasons",
-        "CUT_SHORT",
+        "RESUMABLE",
         "unit/core/test_replaced.py",
-        "CUT_SHORT: Final = frozenset({PAUSED})",
+        "RESUMABLE: Final = frozenset({PAUSED})",
     ),
 )

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec import convert
 from msgspec.structs import replace
 
 from raftchaos.core.fsm import run_reasons, snapshot
@@ -32,7 +31,7 @@ from raftchaos.model.api.tasks import (
     SearchStage,
 )
 from raftchaos.model.redaction import fault_view, redact_load
-from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 from raftchaos.model.state.runs import TOUCHED_COUNTER, Run, RunId, RunStatus, Survival
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.model.state.tasks import Task
@@ -124,7 +123,7 @@ def _describe_steps(
             pods=tuple(map(str, step.pods)),
             runs=tuple(step_runs),
             when="" if step.when is None else str(step.when),
-            stage=convert(None if step.fault_set else step.stage, SearchStage | None, from_attributes=True),
+            stage=_search_stage(step),
         )
 
 
@@ -155,3 +154,10 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
             Run(run, RunStatus.SKIPPED, run.node, reason=run_reasons.CONDITION_FALSE) for run in omitted_run_ids
         ]
     return simulated_runs
+
+
+def _search_stage(step: ResolvedStep) -> SearchStage | None:
+    """Return the stage of a bisection that a step represents, or None if the step is not part of one."""
+    if step.stage is None or step.fault_set:
+        return None
+    return SearchStage(step.stage.search_name, step.stage.parameter, step.stage.value)

@@ -382,7 +382,7 @@ class PlannedRun(ApiObject, frozen=True):
 class SearchStage(ApiObject, frozen=True):
     """One stage of a bisection, which tries a fault at several strengths to find where the service breaks."""
 
-    of: str
+    search_name: str
     """The name of the bisection. Its steps are consecutive, and all have the same value in this field."""
     parameter: str
     value: float
