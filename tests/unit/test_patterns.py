@@ -15,13 +15,20 @@ from raftchaos.safe_regex import Glob, TextTooLongError, matches_shell_pattern, 
 @pytest.mark.parametrize(
     ("pattern", "told"),
     [
-        ("a(?=b)", "(?=: look-arounds"), ("(?<!a)b", "(?<!: look-arounds"), (r"(a)\1", r"\1: back-references"),
-        ("(?P<x>a)(?P=x)", "(?P: back-references"), ("a++", "++: possessive match"), (r"ok\Z", r"\Z: the end"),
-        ("(?x)a", "(?x: only the flags"), ("(a", "missing )"), (r"\pL{900}", "too large"),
+        ("a(?=b)", "(?=: look-arounds"),
+        ("(?<!a)b", "(?<!: look-arounds"),
+        (r"(a)\1", r"\1: back-references"),
+        ("(?P<x>a)(?P=x)", "(?P: back-references"),
+        ("a++", "++: possessive match"),
+        (r"ok\Z", r"\Z: the end"),
+        ("(?x)a", "(?x: only the flags"),
+        ("(a", "missing )"),
+        (r"\pL{900}", "too large"),
         ("\ud800", "incomplete Unicode character"),
-        ("a|b", ""), (r"(?i)\d+$", ""),
+        ("a|b", ""),
+        (r"(?i)\d+$", ""),
     ],
-)  # fmt: skip
+)
 def test_what_is_wrong_with_an_expression_is_named(pattern: str, told: str) -> None:
     problem = validate_regex(pattern)
     assert told in problem if told else problem is None
@@ -36,7 +43,8 @@ def test_the_end_of_a_text_may_have_a_line_break() -> None:
 
 
 def test_a_text_that_is_too_long_for_a_pattern_is_not_searched_to_its_end() -> None:
-    large, text = "a[ab]{900}c", "ab" * 50_000
+    large = "a[ab]{900}c"
+    text = "ab" * 50_000
     with pytest.raises(TextTooLongError, match="only the first"):
         search(large, text)
     assert search(large, "a" * 901 + "c" + text)

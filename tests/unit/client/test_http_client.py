@@ -25,7 +25,8 @@ class Service:
     """Answers `answers` times, then hangs up on every request."""
 
     def __init__(self, answers: int) -> None:
-        self.answers, self.asked = answers, [""]
+        self.answers = answers
+        self.asked = [""]
         self.address = ""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -51,7 +51,8 @@ async def door(
             await api.server.start("127.0.0.1", 0)
             stack.push_async_callback(api.server.stop)
         elif request.param == "operator":
-            server, clock = FakeWebhookRegistry(), SystemClock()
+            server = FakeWebhookRegistry()
+            clock = SystemClock()
             registration = WebhookRegistrar(server, clock, DeduplicatingErrorLog(), None)
             await registration.refresh()
             admission = AdmissionWebhook(server, OperatorPolicy(), ExperimentAuthorizer(server, []), clock)
@@ -73,7 +74,8 @@ async def test_no_body_of_a_stranger_is_read_before_he_is_refused(door: tuple[Ht
     """It does not come, so whoever reads it waits. Where strangers say who they are, it is at least not expanded."""
     port, number, tls, host = door
     trusting = ssl.create_default_context()
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    trusting.check_hostname = False
+    trusting.verify_mode = ssl.CERT_NONE
     routes = [(route.method, route.resource.canonical) for route in port.router.routes() if route.resource]
     assert routes
     for method, path in routes:

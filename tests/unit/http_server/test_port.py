@@ -25,7 +25,9 @@ from tests.support.waiting import connections_finish_closing
 
 MOST = 8
 MANY = 64  # a caller needs the time that so many others take to come
-PLAIN, TLS, LOCAL = "plain", "tls", "local"
+PLAIN = "plain"
+TLS = "tls"
+LOCAL = "local"
 
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -34,7 +36,8 @@ class World:
     """A port that knows who asks for /mine, and ways to connect to it."""
 
     def __init__(self, kind: str, folder: Path) -> None:
-        self.kind, self.folder = kind, folder
+        self.kind = kind
+        self.folder = folder
         self.port = HttpServer(self._remember)
         self.port.router.add_get("/{what}", self._answer)
         self.server_tls: ssl.SSLContext | None = None
@@ -266,7 +269,8 @@ def test_a_request_that_is_broken_off_fills_no_log(
     runner: asyncio.Runner, world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def break_off() -> None:
-        begun, ended = asyncio.Event(), asyncio.Event()
+        begun = asyncio.Event()
+        ended = asyncio.Event()
 
         async def read(request: web.Request) -> web.Response:
             begun.set()

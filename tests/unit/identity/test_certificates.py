@@ -172,7 +172,8 @@ def test_a_key_that_others_may_read_is_refused_with_what_to_type(tmp_path: Path)
 def test_a_damaged_key_is_told(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     folder = Keystore(tmp_path)
-    one, other = CertificateAuthority.create(CLUSTER), CertificateAuthority.create(CLUSTER)
+    one = CertificateAuthority.create(CLUSTER)
+    other = CertificateAuthority.create(CLUSTER)
     folder.write_authority(one)
     file = next(folder.path.glob("authority-*.key"))
     folder.write_authority(other)
@@ -191,7 +192,8 @@ class Served:
     """A TLS port that answers `hello NAME`, with whom it saw."""
 
     def __init__(self, contexts: PeerTlsContexts, context: ssl.SSLContext) -> None:
-        self.contexts, self._context = contexts, context
+        self.contexts = contexts
+        self._context = context
         self.received = b""
 
     async def start(self) -> int:

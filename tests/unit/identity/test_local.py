@@ -130,7 +130,8 @@ def test_a_start_removes_what_killed_peers_have_left(tmp_path: Path) -> None:
 def test_a_short_name_leads_to_the_first_peer_of_an_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first = unix_socket.server_socket_path("127.0.0.1:7480")
     monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path)
-    second, short = unix_socket.server_socket_path("127.0.0.1:7480"), first.with_name("127.0.0.1-7480.sock")
+    second = unix_socket.server_socket_path("127.0.0.1:7480")
+    short = first.with_name("127.0.0.1-7480.sock")
     with listening(tmp_path / "1"), listening(tmp_path / "2"):
         unix_socket.publish_socket(tmp_path / "1", first)
         unix_socket.publish_socket(tmp_path / "2", second)

@@ -13,7 +13,8 @@ from raftchaos.identity.tls_upstream import check_upstream_tls_files
 
 
 def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:
-    pipe, text = str(tmp_path / "pipe"), tmp_path / "text"
+    pipe = str(tmp_path / "pipe")
+    text = tmp_path / "text"
     os.mkfifo(pipe)
     for check, files in (
         (check_upstream_tls_files, (pipe, "")),

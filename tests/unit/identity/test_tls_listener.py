@@ -11,7 +11,8 @@ from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.identity.tls_listener import TlsListener
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 
-BURST, MOST = 60, 4
+BURST = 60
+MOST = 4
 
 
 async def test_a_burst_of_connections_leaves_no_more_open_than_may_shake_hands(tmp_path: Path) -> None:

@@ -19,7 +19,8 @@ REQUEST = {"name": "node-2", "csr": "…"}
 
 
 def test_an_api_token_is_recognised_by_its_hash() -> None:
-    token, other = new_api_token(), new_api_token()
+    token = new_api_token()
+    other = new_api_token()
     found = parse_api_token(token.text)
     assert found is not None
     assert found[0] == token.id

@@ -83,12 +83,20 @@ HTTP: list[tuple[HttpExpected, HttpResponse, ProbeFailure | None]] = [
     (HttpExpected(body=BodyExpected(matches="(?i)^OK$")), http(body="ok"), None),
     (HttpExpected(body=BodyExpected(matches="^o$")), http(body="ok"), PatternNotMatched("ok", "^o$")),
     (HttpExpected(body=BodyExpected(json_path="$.up", equals=True)), http(body=SHOP), None),
-    (HttpExpected(body=BodyExpected(json_path="$.count", equals=True)), http(body=SHOP), JsonValueMismatch("$.count", "1", "true")),
+    (
+        HttpExpected(body=BodyExpected(json_path="$.count", equals=True)),
+        http(body=SHOP),
+        JsonValueMismatch("$.count", "1", "true"),
+    ),
     (HttpExpected(body=BodyExpected(json_path="$.items[*].name")), http(body=SHOP), None),
-    (HttpExpected(body=BodyExpected(json_path="$.items[*].name", equals="a")), http(body=SHOP), JsonValueMismatch("$.items[*].name", '"b"', '"a"')),
+    (
+        HttpExpected(body=BodyExpected(json_path="$.items[*].name", equals="a")),
+        http(body=SHOP),
+        JsonValueMismatch("$.items[*].name", '"b"', '"a"'),
+    ),
     (HttpExpected(body=BodyExpected(json_path="$.down")), http(body="{}"), JsonPathNotFound("$.down", "{}")),
     (HttpExpected(body=BodyExpected(json_path="$.up")), http(body="<html>"), InvalidJsonBody("<html>")),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("expected", "answer", "failure"), HTTP)
@@ -244,10 +252,19 @@ def test_what_is_told_of_a_text_is_short() -> None:
 @pytest.mark.parametrize(
     ("address", "link_local"),
     [
-        ("169.254.169.254", True), ("::ffff:169.254.169.254", True), ("fe80::1%eth0", True), ("fd00:ec2::254", True),
-        ("fd20:ce::254", True), ("fd00:c1::a9fe:a9fe", True), ("100.100.100.200", True), ("168.63.129.16", True),
-        ("127.0.0.1", False), ("10.0.0.1", False), ("fd00::1", False), ("::1", False),
+        ("169.254.169.254", True),
+        ("::ffff:169.254.169.254", True),
+        ("fe80::1%eth0", True),
+        ("fd00:ec2::254", True),
+        ("fd20:ce::254", True),
+        ("fd00:c1::a9fe:a9fe", True),
+        ("100.100.100.200", True),
+        ("168.63.129.16", True),
+        ("127.0.0.1", False),
+        ("10.0.0.1", False),
+        ("fd00::1", False),
+        ("::1", False),
     ],
-)  # fmt: skip
+)
 def test_addresses_that_probes_do_not_reach(address: str, link_local: bool) -> None:
     assert is_link_local(address) == link_local

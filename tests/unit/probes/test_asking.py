@@ -277,7 +277,8 @@ async def test_a_lookup_that_hangs_proves_nothing(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: ends.wait(30) and [])
     one = probe("http", {"url": "http://shop.example"}, timeout_seconds=0.1)
     question = create_prober(one, ProbePolicy())
-    first, second = await run_probe_once("", one, question), await run_probe_once("", one, question)
+    first = await run_probe_once("", one, question)
+    second = await run_probe_once("", one, question)
     ends.set()
     assert (first.outcome, first.failure) == ("unknown", MeasurementTimeout(0.1, "dns"))
     assert isinstance(second.failure, LocalNetworkError)
@@ -294,7 +295,8 @@ async def test_a_lack_of_files_is_not_the_service_s_fault(monkeypatch: pytest.Mo
 
 
 async def test_commands_are_those_of_the_operator(tmp_path: Path) -> None:
-    before, script = pipes(), tmp_path / "check"
+    before = pipes()
+    script = tmp_path / "check"
     script.write_text(
         '#!/bin/sh\necho "orders: $1"\nsleep "$2" & [ "$2" = 0 ] || { echo $! > $0.pid; wait; }\nexit 3\n'
     )

@@ -40,7 +40,9 @@ class Orders:
     """`takes` says for the number of a request how many orders it makes, and its status."""
 
     def __init__(self) -> None:
-        self.url, self.count, self.names = "", 0, list[str]()
+        self.url = ""
+        self.count = 0
+        self.names = list[str]()
         self.takes: Callable[[int], tuple[int, int]] = lambda count: (1, 201)
         self.hidden = 0
         """So many of the last orders do not show yet; one more does with each list."""
@@ -53,7 +55,8 @@ class Orders:
         return web.Response(status=status)
 
     async def get(self, request: web.Request) -> web.Response:
-        wanted, shown = request.query.get("name"), self.names[: len(self.names) - self.hidden][self.page()]
+        wanted = request.query.get("name")
+        shown = self.names[: len(self.names) - self.hidden][self.page()]
         self.hidden = max(0, self.hidden - 1)
         found = [{"name": name, "link": f"/orders/{name}"} for name in shown if wanted in (None, name)]
         return web.json_response({"query": wanted, "orders": found if request.path == "/orders" else []})
@@ -62,7 +65,8 @@ class Orders:
 @pytest.fixture
 async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
     monkeypatch.setattr(recorder, "_REREAD_INTERVAL_SECONDS", 0.01)
-    orders, app = Orders(), web.Application()
+    orders = Orders()
+    app = web.Application()
     app.router.add_post("/orders", orders.post)
     app.router.add_get("/{path}", orders.get)
     runner = web.AppRunner(app, shutdown_timeout=0.1)
@@ -109,7 +113,8 @@ async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
 
 async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
     """The service shows its orders in batches: the next one is due half the time to settle after the first reading."""
-    now, readings = asyncio.get_running_loop().time, list[float]()
+    now = asyncio.get_running_loop().time
+    readings = list[float]()
 
     def page() -> slice:
         readings.append(now())
@@ -233,12 +238,11 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
 
 
 async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
-    loads, sends, tallies = (
-        LoadRunner(DirectAccess(ProbePolicy())),
-        load_of(orders, "/orders"),
-        list[WriteAuditStatus](),
-    )
-    kept, sent = WriteAuditRequest(sends, 1, False, 20.0), {"t/0": ResolvedLoad("orders", sends)}
+    loads = LoadRunner(DirectAccess(ProbePolicy()))
+    sends = load_of(orders, "/orders")
+    tallies = list[WriteAuditStatus]()
+    kept = WriteAuditRequest(sends, 1, False, 20.0)
+    sent = {"t/0": ResolvedLoad("orders", sends)}
     before = asyncio.all_tasks()
 
     def closed() -> bool:

@@ -94,7 +94,8 @@ def swapping(private: Path, public: Path) -> Iterator[str]:
     (public / "open").write_text("public")
     (public / "a").symlink_to("open")
     (public / "b").symlink_to(private)
-    libc, stop = ctypes.CDLL(None), threading.Event()
+    libc = ctypes.CDLL(None)
+    stop = threading.Event()
     names = os.fsencode(public / "a"), os.fsencode(public / "b")
 
     def swap() -> None:

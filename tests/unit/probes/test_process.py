@@ -112,7 +112,8 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
     (tmp_path / "localhost").mkdir()
     (tmp_path / "localhost" / "name").write_text("of the peer")
     async with https_server(shop, public) as there, RawTestServer(shop, host="127.0.0.1") as plain:
-        url, https = f"http://127.0.0.1:{plain.port}/", there["url"]
+        url = f"http://127.0.0.1:{plain.port}/"
+        https = there["url"]
         up = {"body": {"jsonPath": "$.status", "equals": "up", "matches": "^.+$"}}
         asked = {
             "http": ("http", {"url": url.replace("127.0.0.1", "localhost")}, up, None),
@@ -185,7 +186,8 @@ async def counted() -> AsyncIterator[tuple[str, list[float]]]:
 
 async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> None:
     """The process knows when that is, so it does not matter whether main is there to say it."""
-    (address, came), cells = counted, list[tuple[str, TrafficBucket]]()
+    (address, came) = counted
+    cells = list[tuple[str, TrafficBucket]]()
     process = LoadProcess(
         SystemClock(), ProbePolicy(), lambda key, cell: cells.append((key, TrafficBucket.decode(cell)))
     )

@@ -61,7 +61,8 @@ class Service:
 
 @pytest.fixture
 async def service() -> AsyncIterator[Service]:
-    service, app = Service(), web.Application()
+    service = Service()
+    app = web.Application()
     app.router.add_route("*", "/{path:.*}", service.handle)
     runner = web.AppRunner(app, shutdown_timeout=0.1)
     await runner.setup()

@@ -151,7 +151,8 @@ def test_who_waits_to_be_accepted_does_not_wait_a_turn_of_the_busy_loop_for_each
 
 
 async def _served_after_a_defect() -> None:
-    failures, served = iter([True]), asyncio.Event()
+    failures = iter([True])
+    served = asyncio.Event()
 
     def accept() -> asyncio.Protocol:
         if next(failures, False):

@@ -297,7 +297,8 @@ def test_what_faults_touched_is_counted_by_endpoint() -> None:
 
 
 def test_touched_endpoints_are_bounded_and_make_room_when_they_are_idle() -> None:
-    folding, hour = TrafficAggregator(), int(limits.EVENT_NAME_IDLE_TIMEOUT)
+    folding = TrafficAggregator()
+    hour = int(limits.EVENT_NAME_IDLE_TIMEOUT)
     counts = folding.counters_for("p")
     for number in range(limits.MAX_ENDPOINT_SERIES + 5):
         counts.record_affected(parse_request(ask(f"/{'x' * (number + 1)}")))
@@ -319,7 +320,8 @@ def test_touched_endpoints_are_bounded_and_make_room_when_they_are_idle() -> Non
     ids=["of connections", "of requests"],
 )
 def test_what_a_sample_takes_in_and_what_it_leaves_out_are_two_groups(sample: dict[str, object]) -> None:
-    slow, folding = fault("latency", latencyMs=400, sample=sample), TrafficAggregator()
+    slow = fault("latency", latencyMs=400, sample=sample)
+    folding = TrafficAggregator()
     for number in range(40):
         driver = EngineDriver([slow], folding=folding)
         driver.client(f"GET / HTTP/1.1\r\nHost: a\r\nX-User: {number}\r\n\r\n".encode())
@@ -330,7 +332,8 @@ def test_what_a_sample_takes_in_and_what_it_leaves_out_are_two_groups(sample: di
     untouched.service(OK)
     untouched.catch_up()
     cell = TrafficBucket.decode(folding.close_second(1_700_000_000, {}).encode())
-    taken, left = cell.groups["sampled"], cell.groups["control"]
+    taken = cell.groups["sampled"]
+    left = cell.groups["control"]
     assert taken.requests + left.requests == 40
     assert 5 < taken.requests < 35
     assert left.requests == slow.effect.report()["control"]

@@ -81,7 +81,8 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
 
 
 async def test_a_cluster_has_all_its_ports_and_names_or_none(tmp_path: Path) -> None:
-    proxies, (cluster, ports) = ProxyManager(tmp_path, control=FakeDataPlane(SystemClock())), spare_ports(3)
+    proxies = ProxyManager(tmp_path, control=FakeDataPlane(SystemClock()))
+    (cluster, ports) = spare_ports(3)
     with listen_on(f"127.0.0.1:{ports[2]}"), pytest.raises(HostEnvironmentError, match=str(ports[2])):
         await proxies.add("db", "127.0.0.1:0", "db:1", cluster=cluster)
     assert proxies.names() == ()

@@ -124,7 +124,8 @@ async def test_a_bad_address_is_refused(world: ProxyProcessDriver) -> None:
 
 
 async def test_connections_go_on_when_a_fault_gets_other_values(world: ProxyProcessDriver) -> None:
-    run, end = "toxic", boot_time() + LEASE_SECONDS
+    run = "toxic"
+    end = boot_time() + LEASE_SECONDS
     await world.process.inject(FaultSpec(run, "blackhole", "echo", {"afterwards": "close", "order": 1}, 1, end))
     reader, writer = await world.connect("echo")
     writer.write(b"held")

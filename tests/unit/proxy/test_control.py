@@ -131,7 +131,8 @@ async def test_garbage_on_the_control_socket_closes_that_connection_only(
 async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDriver, socket_path: Path) -> None:
     async with connected(socket_path) as client:
         good = FaultSpec("r", "latency", "web", {}, 1, boot_time() + 60)
-        spec, proxy = to_plain(good), {"name": "x", "listen": "127.0.0.1:1", "upstream": "127.0.0.1:2"}
+        spec = to_plain(good)
+        proxy = {"name": "x", "listen": "127.0.0.1:1", "upstream": "127.0.0.1:2"}
         bad = [
             ("fly", None, "not an operation of the proxy process"),
             ("lease", {"end": "soon"}, r"Expected `float`, got `str` - at `\$.end`"),

@@ -95,7 +95,8 @@ def test_each_request_is_answered_once_and_in_order(exchanges, up_cuts, down_cut
     answers = [(head_response(reply) if sent.startswith(b"HEAD") else reply) for sent, reply in passed]
     for data in pieces(b"".join(answers), down_cuts):
         driver.service(data)
-    left, expected = iter(answers), b""
+    left = iter(answers)
+    expected = b""
     for (sent, _), hit in zip(exchanges, plan, strict=True):
         expected += injected(500, b"bad", head=sent.startswith(b"HEAD")) if hit else next(left)
     assert driver.sent[DOWNSTREAM] == expected
@@ -177,9 +178,7 @@ def test_latency_keeps_order_and_throughput() -> None:
     assert driver.sent[UPSTREAM] == bytes(range(200, 220))
     assert [round(at - 1000, 6) for at, _, _ in driver.times] == [round(0.1 + n / 100, 6) for n in range(20)]
     assert driver.shut[UPSTREAM], "the end comes after the data"
-    assert slow.effect.report() == {
-        "touched": 20, "bursts": 20, "connections": 1, "bytes": 20, "delayedMs": 2000
-    }  # fmt: skip
+    assert slow.effect.report() == {"touched": 20, "bursts": 20, "connections": 1, "bytes": 20, "delayedMs": 2000}
 
 
 def test_jitter_never_reorders_and_stays_in_its_range() -> None:

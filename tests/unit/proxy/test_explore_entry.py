@@ -111,7 +111,8 @@ def test_no_member_from_outside_is_obeyed_behind_the_entry(spelled: tuple[str, b
 
 
 def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() -> None:
-    ours, reader = trial_token(77, 1, 12), TrialHeaderCodec("baggage", SEED)
+    ours = trial_token(77, 1, 12)
+    reader = TrialHeaderCodec("baggage", SEED)
 
     def read(value: str) -> tuple[int, bytes] | None:
         return reader.read(parse_request(get(f"baggage: {value}")))
@@ -130,7 +131,9 @@ def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() ->
 def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> None:
     chance = random.Random(seed)
     share = chance.choice([0.01, 0.05, 0.3])
-    choosing, came, took = ParticipantSelector(share, seed), Counter[str](), Counter[str]()
+    choosing = ParticipantSelector(share, seed)
+    came = Counter[str]()
+    took = Counter[str]()
     history = []
     for number in range(3000):
         if number % 100 == 0:
@@ -148,7 +151,8 @@ def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> Non
 
 def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults() -> None:
     def chosen(faults: tuple[int, ...]) -> list[int]:
-        choosing, found = ParticipantSelector(0.05, 1), []
+        choosing = ParticipantSelector(0.05, 1)
+        found = []
         for number in range(4000):
             if number % 7 == 0:
                 choosing.replace([EndpointAssignment("a", 0.05, (TrialToken(number, faults),) * 2)])
@@ -247,7 +251,8 @@ def test_redirects_are_alike_if_only_identifiers_differ() -> None:
 def test_the_entry_says_which_tickets_may_still_be_under_way() -> None:
     entry = explore("shop")
     exchange(entry, assignment([0], [0]), NOW)
-    slow, quick = connection(entry), connection(entry)
+    slow = connection(entry)
+    quick = connection(entry)
     slow.client(get())
     quick.client(get())
     quick.service(OK)

@@ -46,7 +46,8 @@ def test_the_type_is_in_no_catalogue_and_takes_no_fault_that_acts_before_a_conne
 def test_a_ticket_harms_its_own_request_and_no_other(type_: str) -> None:
     fault = explore("stock", candidate("http_error", "mail"), candidate(type_, **HARMFUL.get(type_, {})))
     harmless = [trial_token(1), trial_token(2, 0), trial_token(3, 1, seed=8), trial_token(4, 1)[:-1], "a=b"]
-    driver, wire = connection(fault), GrpcDriver(*fault.active_parts(NOW))
+    driver = connection(fault)
+    wire = GrpcDriver(*fault.active_parts(NOW))
     for baggage in harmless:
         assert ask(driver, f"baggage: {baggage}") == OK
     assert not fault.effect.report()["touched"]
@@ -81,7 +82,8 @@ def test_it_is_told_that_a_fault_has_left_a_request_as_it_was(idle: Any) -> None
 
 def test_what_is_counted() -> None:
     fault = explore("stock", look_only=True)
-    driver, pool = connection(fault), connection(fault)
+    driver = connection(fault)
+    pool = connection(fault)
     pool.client(SET)
     for baggage in (trial_token(1, 0), trial_token(1, 0), "raftchaos=gone", "a=b"):
         assert ask(driver, f"baggage: {baggage}") == OK
@@ -152,7 +154,8 @@ def test_a_late_error_is_late_over_grpc_too_and_the_service_never_sees_its_call(
 
 def test_a_stranger_does_not_get_the_member() -> None:
     fault = explore("stock", candidate("latency"), upstream="https://api.example.com")
-    driver, wire = connection(fault), GrpcDriver(*fault.active_parts(NOW))
+    driver = connection(fault)
+    wire = GrpcDriver(*fault.active_parts(NOW))
     assert ask(driver, f"baggage: a=b,{trial_token(1, 0)}") == b""
     assert driver.sent[UPSTREAM] == get("baggage: a=b")
     assert is_intact_echo(wire.unary(baggage=trial_token(2)), b"q")
@@ -173,12 +176,10 @@ def turn(fault: Explore, place: int | None, *drivers: EngineDriver) -> int | Non
 
 def test_in_a_turn_of_an_error_each_protocol_gets_its_own() -> None:
     fault = explore("stock", candidate("http_error", everybody=True))
-    web, redis, plain, wire = (
-        connection(fault),
-        connection(fault),
-        connection(fault),
-        GrpcDriver(*fault.active_parts(NOW)),
-    )
+    web = connection(fault)
+    redis = connection(fault)
+    plain = connection(fault)
+    wire = GrpcDriver(*fault.active_parts(NOW))
     redis.client(SET)
     assert ask(web, f"baggage: {trial_token(1, 0)}") == OK, "no ticket names it"
     turn(fault, 0, web, redis, plain, wire.driver)

@@ -89,7 +89,8 @@ async def test_a_kept_alive_connection_stays_whole(world: ProxyProcessDriver) ->
     """100 mixed requests, pipelined by five, on one connection on which faults come and go."""
     chance = random.Random(3)
     reader, writer = await world.connect()
-    expected, run = 0, ""
+    expected = 0
+    run = ""
     for batch in range(20):
         if batch % 4 == 1:
             run = await world.inject("http_error", probability=0.5, seed=batch, body="")

@@ -86,7 +86,8 @@ def test_a_fault_with_new_values_keeps_its_place_and_its_count() -> None:
     def limit(size: int) -> TrafficFault:
         return FAULTS["limit_data"].from_parameters({"limitBytes": size, "order": 1}, 1)
 
-    first, second = limit(100), limit(200)
+    first = limit(100)
+    second = limit(200)
     slow = FAULTS["slow_close"].from_parameters({"delayMs": 600, "order": 2}, 1)
     driver = EngineDriver([first, slow])
     driver.service(b"\x00" * 60)

@@ -47,9 +47,15 @@ def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
     for _ in range(40):
         stream = wire.client.get_next_available_stream_id()
         wire.client.send_headers(
-            stream, [(":method", "POST"), (":scheme", "http"), (":path", "/up/Load"), (":authority", "a"),
-                     ("content-type", "application/grpc+proto")]
-        )  # fmt: skip
+            stream,
+            [
+                (":method", "POST"),
+                (":scheme", "http"),
+                (":path", "/up/Load"),
+                (":authority", "a"),
+                ("content-type", "application/grpc+proto"),
+            ],
+        )
         wire.client.send_data(stream, b"x" * 10_000, pad_length=9)
         wire.pump()
     assert wire.client.outbound_flow_control_window == 65_535
@@ -68,7 +74,8 @@ def test_a_stream_is_cut_after_so_many_messages(direction: str, status: str | in
     source = wire.service if direction == "downstream" else wire.client
     source.send_data(stream, b"".join(message(b"%d" % n) for n in range(6)))
     wire.pump()
-    at_client, at_service = wire.got[0][stream], wire.got[1][stream]
+    at_client = wire.got[0][stream]
+    at_service = wire.got[1][stream]
     assert at_service.reset == 8
     if direction == "downstream":
         assert at_client.messages == [b"before" * 10, b"0", b"1", b"2"]
@@ -194,7 +201,8 @@ def test_what_is_no_grpc_is_not_touched() -> None:
 
 
 def test_the_service_may_speak_first() -> None:
-    error, driver = fault("grpc"), EngineDriver()
+    error = fault("grpc")
+    driver = EngineDriver()
     service = H2Connection(H2Configuration(client_side=False))
     service.initiate_connection()
     hello = service.data_to_send()
@@ -203,8 +211,16 @@ def test_the_service_may_speak_first() -> None:
     driver.set_faults(error)
     client = H2Connection(H2Configuration(client_side=True))
     client.initiate_connection()
-    client.send_headers(1, [(":method", "POST"), (":scheme", "http"), (":path", "/a/b"), (":authority", "a"),
-                            ("content-type", "application/grpc")])  # fmt: skip
+    client.send_headers(
+        1,
+        [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":path", "/a/b"),
+            (":authority", "a"),
+            ("content-type", "application/grpc"),
+        ],
+    )
     driver.client(client.data_to_send())
     events = client.receive_data(driver.sent[DOWNSTREAM])
     assert any(isinstance(event, h2.events.StreamEnded) for event in events)
@@ -318,7 +334,8 @@ def test_calls_stand_in_the_cell_with_their_status_and_latency() -> None:
 def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
     delay = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"})
     wire = GrpcDriver(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
-    bad, slow = wire.begin("/bad/Get"), wire.begin("/slow/Get")
+    bad = wire.begin("/bad/Get")
+    slow = wire.begin("/slow/Get")
     wire.say(wire.client, slow, b"question", last=True)
     wire.respond(slow, b"answer")
     assert wire.got[0][bad].ended
@@ -333,7 +350,9 @@ def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
 
 def test_a_call_that_its_client_gives_up_failed_unless_its_answer_had_begun() -> None:
     wire = GrpcDriver()
-    waiting, watching, lost = wire.begin("/a/Wait"), wire.begin("/a/Watch"), wire.begin("/a/Lost")
+    waiting = wire.begin("/a/Wait")
+    watching = wire.begin("/a/Watch")
+    lost = wire.begin("/a/Lost")
     wire.service.send_headers(watching, [(":status", "200"), ("content-type", "application/grpc")])
     wire.pump()
     for stream in (waiting, watching):

@@ -17,7 +17,8 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
 
 
 async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) -> None:
-    started, lock = tmp_path / "started", tmp_path / "reaper.lock"
+    started = tmp_path / "started"
+    lock = tmp_path / "reaper.lock"
     stand_in = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[3])"
     command = json.dumps([sys.executable, "-c", stand_in, str(started)])
     process = ProxySupervisor(

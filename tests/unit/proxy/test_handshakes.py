@@ -60,7 +60,9 @@ class World:
     """A proxy that stands in for a service."""
 
     def __init__(self, plane: DataPlane, port: int, trusted: Path) -> None:
-        self.plane, self.port, self.trusted = plane, port, trusted
+        self.plane = plane
+        self.port = port
+        self.trusted = trusted
 
     def inject(self, fault: str = "tls_handshake", **parameters: object) -> None:
         end = SystemClock().boot() + 60
@@ -97,7 +99,8 @@ async def world(folder: Path) -> AsyncIterator[World]:
     upstream = f"https://localhost:{server.sockets[0].getsockname()[1]}"
     own, trusted = ensure_host_certificates(folder / "certificates", "localhost")
     (folder / "trusted.pem").write_text(trusted)
-    plane, sock = DataPlane(SystemClock()), listen_on("127.0.0.1:0")
+    plane = DataPlane(SystemClock())
+    sock = listen_on("127.0.0.1:0")
     port = sock.getsockname()[1]
     await plane.add_proxy(ProxySpec("pay", f"127.0.0.1:{port}", upstream, str(own), str(own), ca=certificate), sock)
     try:
@@ -112,12 +115,15 @@ def test_clients_see_what_is_wrong(tmp_path: Path, require: Callable[[bool, str]
     async def check() -> None:
         async with world(tmp_path) as made:
             made.inject(problem=problem)
-            port, trusted = str(made.port), str(made.trusted)
+            port = str(made.port)
+            trusted = str(made.trusted)
             curl = "curl", "--silent", "--show-error", "--ipv4", f"https://localhost:{port}", "--cacert", trusted
             said = await asyncio.gather(
-                made.says(sys.executable, "-c", PYTHON, port, trusted), made.says("node", "-e", NODE, port, trusted),
-                made.says(*curl), made.says(*curl, "--insecure"),
-            )  # fmt: skip
+                made.says(sys.executable, "-c", PYTHON, port, trusted),
+                made.says("node", "-e", NODE, port, trusted),
+                made.says(*curl),
+                made.says(*curl, "--insecure"),
+            )
             for words, expected in zip(said, SEEN[problem], strict=False):
                 assert expected in words
             assert "Host:" in said[-1], "who accepts it reaches the service"
@@ -226,7 +232,8 @@ def test_a_pool_that_closes_unused_connections_stays_in_the_experiment(tmp_path:
 
 
 def test_refusals_are_forgotten_in_time_but_not_under_a_fault_and_when_there_are_many() -> None:
-    pinned, caller = PinningDetector(), ("127.0.0.1", 0)
+    pinned = PinningDetector()
+    caller = ("127.0.0.1", 0)
     pinned.record_rejection(caller, 0)
     late = limits.TLS_PASSTHROUGH_SECONDS
     asked = [(late - 1, False), (late, True), (late, False), (late, True)]

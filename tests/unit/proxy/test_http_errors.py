@@ -30,7 +30,8 @@ def test_sequential_fails_the_first_requests_of_each_client() -> None:
 def test_sequential_by_header_and_again_and_again() -> None:
     error = fault("http_error", pattern="sequential", errorsInRow=1, passesInRow=2, per="header:X-User")
     driver = EngineDriver([error])
-    ann, bob = request("GET", "/", X_User="ann"), request("GET", "/", X_User="bob")
+    ann = request("GET", "/", X_User="ann")
+    bob = request("GET", "/", X_User="bob")
     assert statuses(driver, 5, ann) == [503, 200, 200, 503, 200]
     assert statuses(driver, 2, bob) == [503, 200]
 
@@ -79,7 +80,8 @@ def test_requests_behind_one_that_is_held_wait_for_it() -> None:
     assert driver.shut[UPSTREAM]
     driver.service(response())
     driver.eof(DOWNSTREAM)
-    rest, found = driver.sent[DOWNSTREAM], []
+    rest = driver.sent[DOWNSTREAM]
+    found = []
     while rest:
         status, _, _, rest = parse_response(rest)
         found.append(status)
@@ -151,7 +153,8 @@ def test_the_status_of_a_response_is_changed() -> None:
 @pytest.mark.parametrize("reply", ["204 No Content", "200 OK\r\nContent-Length: 0"])
 def test_a_response_without_a_body_may_become_an_error(method: str, reply: str) -> None:
     error = fault("http_modify", match={"status": "2xx"}, statusCode=500, body="no")
-    driver, bare = EngineDriver([error]), f"HTTP/1.1 {reply}\r\n\r\n".encode()
+    driver = EngineDriver([error])
+    bare = f"HTTP/1.1 {reply}\r\n\r\n".encode()
     for _ in range(2):
         status, headers, body, rest = parse_response(exchange(driver, request(method, "/a"), bare), method)
         assert (status, rest) == (500, b"")

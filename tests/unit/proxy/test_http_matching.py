@@ -73,7 +73,8 @@ def test_a_sample_is_the_same_wherever_the_seed_is() -> None:
 
 def test_a_trace_is_in_the_sample_at_every_hop_or_at_none() -> None:
     sample = {"percent": 30, "by": "trace"}
-    error, slow = fault("http_error", 1, sample=sample), fault("latency", 2, sample=sample)
+    error = fault("http_error", 1, sample=sample)
+    slow = fault("latency", 2, sample=sample)
     wire = GrpcDriver(fault("grpc", 3, sample=sample))
 
     def hops(trace: int) -> set[bool]:

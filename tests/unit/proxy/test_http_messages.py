@@ -211,7 +211,8 @@ def test_an_abort_that_ends_before_its_byte_aborts_nothing() -> None:
 
 
 def test_two_faults_change_one_message() -> None:
-    replace, mark = fault("http_modify", body="x" * 90), fault("http_modify", setHeaders={"A": "b"})
+    replace = fault("http_modify", body="x" * 90)
+    mark = fault("http_modify", setHeaders={"A": "b"})
     short = fault("http_modify", keepBytes=40)
     for order in itertools.permutations([replace, mark, short]):
         _, headers, body, rest = parse_response(exchange(EngineDriver(list(order))))

@@ -27,7 +27,10 @@ class World:
     """A service, and a proxy before it."""
 
     def __init__(self, plane: DataPlane, service: HostEchoService, port: int, listen: tuple[str, int]) -> None:
-        self.plane, self.service, self.port, self.listen = plane, service, port, listen
+        self.plane = plane
+        self.service = service
+        self.port = port
+        self.listen = listen
 
     async def ask(self, *, times: int = 1) -> list[bytes]:
         """The answers to requests on one connection; b"" if it was closed."""
@@ -51,12 +54,15 @@ async def world(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     context.set_alpn_protocols(["h2", "http/1.1"])
-    service, plane, sock = HostEchoService(), DataPlane(SystemClock()), listen_on("127.0.0.1:0")
+    service = HostEchoService()
+    plane = DataPlane(SystemClock())
+    sock = listen_on("127.0.0.1:0")
     server = await asyncio.start_server(service.answer, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
     listen = sock.getsockname()
     own = (certificate, key) if ends_tls else ("", "")
-    upstream, ca = f"https://localhost:{port}", certificate if trusted else ""
+    upstream = f"https://localhost:{port}"
+    ca = certificate if trusted else ""
     spec = ProxySpec("pay", f"127.0.0.1:{listen[1]}", upstream, *own, ca=ca)
     await plane.add_proxy(spec, sock)
     try:

@@ -34,11 +34,15 @@ class Client:
     """Its bytes come in pieces of any size."""
 
     def __init__(self, context: ssl.SSLContext | None, seed: int) -> None:
-        self.remarks, self.server, self._chance = list[tuple[str, str]](), b"", random.Random(seed)
+        self.remarks = list[tuple[str, str]]()
+        self.server = b""
+        self._chance = random.Random(seed)
         self._inner = StartTlsSession(context, lambda *told: self.remarks.append(told))
         trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        trusting.check_hostname = False
+        trusting.verify_mode = ssl.CERT_NONE
+        self._in = ssl.MemoryBIO()
+        self._out = ssl.MemoryBIO()
         self._tls = trusting.wrap_bio(self._in, self._out)
 
     def _pieces(self, data: bytes) -> list[bytes]:
@@ -89,7 +93,8 @@ def test_it_is_ended(context: ssl.SSLContext, seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_it_is_refused(seed: int) -> None:
-    one, other = Client(None, seed), Client(None, seed)
+    one = Client(None, seed)
+    other = Client(None, seed)
     assert (one.say(ASKS) + one.say(STARTUP_MESSAGE), one.server) == (b"N", STARTUP_MESSAGE)
     assert other.hear(greeting(8)) == greeting(0)
     assert one.remarks + other.remarks == [("postgresql", "tls_refused"), ("mysql", "tls_refused")]
@@ -97,7 +102,8 @@ def test_it_is_refused(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_no_bytes_do_harm(context: ssl.SSLContext, seed: int) -> None:
-    chance, one = random.Random(seed), Client(context if seed % 3 else None, seed)
+    chance = random.Random(seed)
+    one = Client(context if seed % 3 else None, seed)
     words = [ASKS, ASKS[:5], greeting(8), mysql_packet(1, b"\1\x08"), b"\xff" * 4, b"\0", b"\x16\3\1", b"\0\0\x0a"]
     with contextlib.suppress(ssl.SSLError):
         for _ in range(30):
@@ -108,8 +114,10 @@ def test_no_bytes_do_harm(context: ssl.SSLContext, seed: int) -> None:
 @pytest.mark.parametrize("before", [True, False])
 def test_a_connection_with_tls_spoils_what_others_prove(before: bool) -> None:
     """Whether the fault begins before it or later."""
-    refusing, other = fault("postgresql_error"), fault("redis_error")
-    sealed, plain = EngineDriver([refusing, other] * before), EngineDriver([refusing])
+    refusing = fault("postgresql_error")
+    other = fault("redis_error")
+    sealed = EngineDriver([refusing, other] * before)
+    plain = EngineDriver([refusing])
     sealed.client(ASKS)
     sealed.service(b"S")
     sealed.set_faults(refusing, other)

@@ -46,7 +46,8 @@ class Connection:
         said = b""
         for frame in list(frames(self.driver.sent[UPSTREAM])):
             self.driver.sent[UPSTREAM] = self.driver.sent[UPSTREAM][len(frame) :]
-            kind, version = NAMES[frame[5]], frame[7]
+            kind = NAMES[frame[5]]
+            version = frame[7]
             self.seen.append(asked := decode_frame(MESSAGE_CLASSES[kind][0], version, frame))
             if asked.get("acks") != 0:
                 said += answer(kind, version, asked["number"], only=list(by_topic(asked)))
@@ -54,11 +55,13 @@ class Connection:
 
     def ask(self, kind: str, version: int, **values: Any) -> dict[str, Any]:
         """The answer that the client gets."""
-        self.seen, self.driver.sent[DOWNSTREAM] = [], b""
+        self.seen = []
+        self.driver.sent[DOWNSTREAM] = b""
         self.driver.client(request(kind, version, **values))
         if said := self.answers():
             self.driver.service(said)
-        got, self.driver.sent[DOWNSTREAM] = self.driver.sent[DOWNSTREAM], b""
+        got = self.driver.sent[DOWNSTREAM]
+        self.driver.sent[DOWNSTREAM] = b""
         return decode_frame(MESSAGE_CLASSES[kind][1], version, got)
 
 
@@ -166,7 +169,8 @@ def test_a_producer_that_wants_no_answer_loses_its_connection() -> None:
 
 
 def test_what_cannot_be_read_passes_and_is_counted() -> None:
-    one, made = Connection(), fault("kafka_error")
+    one = Connection()
+    made = fault("kafka_error")
     one.driver.set_faults(made)
     newer = bytearray(request("Produce", 13))
     newer[7] = 40
@@ -201,8 +205,11 @@ def test_requests_are_counted_by_name_with_their_errors(kind: str) -> None:
 @pytest.mark.parametrize("seed", range(15))
 def test_each_request_gets_its_own_answer(seed: int) -> None:
     """In any pipeline, whenever faults begin and end. What was refused has not reached the broker."""
-    chance, one = random.Random(seed), Connection()
-    driver, asked, said = one.driver, [], b""
+    chance = random.Random(seed)
+    one = Connection()
+    driver = one.driver
+    asked = []
+    said = b""
     one.seen.clear()
 
     def sometimes() -> None:
@@ -243,11 +250,13 @@ def test_damaged_bytes_break_nothing(seed: int) -> None:
     """Without a fault every byte arrives."""
     chance = random.Random(seed)
     kind = sorted(MESSAGE_CLASSES)[seed % len(MESSAGE_CLASSES)]
-    version, hello = chance.choice(versions(kind)), (request("ApiVersions", 3), answer("ApiVersions", 3))
+    version = chance.choice(versions(kind))
+    hello = (request("ApiVersions", 3), answer("ApiVersions", 3))
     true = request(kind, version), answer(kind, version)
     faults = [fault("kafka_error", error=error, probability=0.5) for error in get_args(KafkaErrorName)]
     for _ in range(40):
-        driver, both = EngineDriver(chance.sample(faults, chance.choice((0, 3)))), [bytearray(one * 2) for one in true]
+        driver = EngineDriver(chance.sample(faults, chance.choice((0, 3))))
+        both = [bytearray(one * 2) for one in true]
         for data in chance.choices(both, k=3):
             at = chance.randrange(min(len(data), chance.choice((60, 4000))))
             data[at : at + 1] = chance.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))

@@ -15,7 +15,8 @@ from tests.support.protocols.kafka_wire import BROKERS, MESSAGE_CLASSES, answer,
 
 
 def through(asked: bytes, said: bytes, seed: int = 0) -> bytes:
-    chance, rewriter = random.Random(seed), KafkaAddressRewriter(proxied_address, pytest.fail)
+    chance = random.Random(seed)
+    rewriter = KafkaAddressRewriter(proxied_address, pytest.fail)
     for piece in random_chunks(asked, chance):
         rewriter.on_client_data(piece)
     return b"".join(map(rewriter.on_server_data, random_chunks(said, chance)))
@@ -42,7 +43,8 @@ def test_a_large_answer_is_not_held(leaders: bool) -> None:
     """The leaders at its end are hidden, as its length is on its way by then."""
     rewriter = KafkaAddressRewriter(proxied_address, pytest.fail)
     rewriter.on_client_data(request("Fetch", 16))
-    said, got = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders), b""
+    said = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders)
+    got = b""
     for at in range(0, len(said), 7000):
         got += rewriter.on_server_data(said[at : at + 7000])
         assert at - len(got) < 70_000

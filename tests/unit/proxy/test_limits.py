@@ -26,7 +26,8 @@ class Client:
     """Connects to one proxy, by TLS if that ends it."""
 
     def __init__(self, port: int, certificate: str) -> None:
-        self.port, self.tls = port, ssl.create_default_context(cafile=certificate) if certificate else None
+        self.port = port
+        self.tls = ssl.create_default_context(cafile=certificate) if certificate else None
 
     async def connect(self) -> Stream:
         name = "shop.test" if self.tls else None

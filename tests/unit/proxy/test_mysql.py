@@ -16,7 +16,8 @@ READ_ONLY = b"The MariaDB server is running with the --read-only option"
 
 
 def packets(data: bytes) -> list[tuple[int, bytes]]:
-    found, at = [], 0
+    found = []
+    at = 0
     while at + 4 <= len(data):
         size = 4 + int.from_bytes(data[at : at + 3], "little")
         found.append((data[at + 3], data[at + 4 : at + size]))
@@ -27,7 +28,9 @@ def packets(data: bytes) -> list[tuple[int, bytes]]:
 @pytest.mark.parametrize("seed", range(40))
 def test_each_statement_is_done_or_refused(seed: int) -> None:
     chance = random.Random(seed)
-    driver, on, prepared = mysql_connection(), False, 0
+    driver = mysql_connection()
+    on = False
+    prepared = 0
     for number in range(60):
         if chance.random() < 0.2:
             on = not on
@@ -38,7 +41,8 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
             prepared += 1
             said = [b"\x16" + text, b"\x17" + prepared.to_bytes(4, "little") + bytes(5)]
         for command in said:
-            sent, received = len(driver.sent[UPSTREAM]), len(driver.sent[DOWNSTREAM])
+            sent = len(driver.sent[UPSTREAM])
+            received = len(driver.sent[DOWNSTREAM])
             data = mysql_packet(0, command)
             while data:
                 size = chance.choice([1, 5, 100])

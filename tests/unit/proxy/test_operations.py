@@ -68,7 +68,10 @@ def test_no_value_gets_into_a_name(dialect: str) -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), EngineDriver(), FakeRedisServer(), []
+    chance = random.Random(seed)
+    driver = EngineDriver()
+    server = FakeRedisServer()
+    names = []
     for _ in range(30):
         driver.set_faults(*chance.choice([[], [fault("redis_error", seed=seed, probability=0.5)]]))
         batch = [chance.choice(["GET", "SET", "INCR"]) for _ in range(chance.randint(1, 3))]
@@ -83,7 +86,10 @@ def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_queries_of_postgresql_count_as_their_client_saw_them(seed: int) -> None:
-    chance, driver, server, names = random.Random(seed), EngineDriver(), FakePostgresqlServer(), []
+    chance = random.Random(seed)
+    driver = EngineDriver()
+    server = FakePostgresqlServer()
+    names = []
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
     for number in range(30):
@@ -132,7 +138,8 @@ def test_the_delay_of_a_fault_is_part_of_the_time_and_no_answer_is_a_failure() -
 
 
 def test_an_endless_pipeline_is_counted_in_bounded_memory() -> None:
-    driver, count = EngineDriver(), 3 * limits.MAX_PIPELINED_REQUESTS
+    driver = EngineDriver()
+    count = 3 * limits.MAX_PIPELINED_REQUESTS
     driver.client(redis_command("INCR", "a") * count)
     driver.service(b":1\r\n" * count)
     assert counted(driver.cell()) == {"INCR": (count, 0)}

@@ -163,7 +163,8 @@ def shaped(driver: EngineDriver, seed: int) -> tuple[object, ...]:
 
 @pytest.mark.parametrize("seed", range(80))
 def test_what_is_shaped_without_the_engine_arrives_and_counts_as_with_it(seed: int) -> None:
-    fast, seen = EngineDriver(), Seen()
+    fast = EngineDriver()
+    seen = Seen()
     assert shaped(fast, seed) == shaped(seen, seed)
     assert set(fast.times) <= set(seen.times)
 

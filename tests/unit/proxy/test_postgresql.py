@@ -22,10 +22,13 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 def test_each_statement_is_done_or_refused(seed: int) -> None:
     """However the bytes are cut, and whenever a fault begins and ends."""
     chance = random.Random(seed)
-    driver, server = EngineDriver(), FakePostgresqlServer()
+    driver = EngineDriver()
+    server = FakePostgresqlServer()
     driver.client(STARTUP_MESSAGE)
     driver.service(postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY)
-    greeting, on, asked = len(driver.sent[DOWNSTREAM]), False, []
+    greeting = len(driver.sent[DOWNSTREAM])
+    on = False
+    asked = []
     for number in range(50):
         if chance.random() < 0.2:
             on = not on

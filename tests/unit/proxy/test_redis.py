@@ -17,8 +17,11 @@ READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 def test_each_command_gets_its_own_answer(seed: int) -> None:
     """In any pipeline and transaction, whenever a fault begins and ends. What was refused has not been done."""
     chance = random.Random(seed)
-    driver, server = EngineDriver(), FakeRedisServer()
-    on, wanted, refused = False, 0, 0
+    driver = EngineDriver()
+    server = FakeRedisServer()
+    on = False
+    wanted = 0
+    refused = 0
     names: list[str] = []
     for number in range(60):
         if chance.random() < 0.15:

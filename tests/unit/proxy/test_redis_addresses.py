@@ -52,8 +52,10 @@ ANNOUNCED: dict[str, Callable[[str, int, int], object]] = {
 @pytest.mark.parametrize("seed", range(40))
 def test_announced_addresses_change_and_stored_ones_do_not(seed: int) -> None:
     """Applications store values of every form that an announcement has."""
-    chance, complaints = random.Random(seed), []
-    rewriter, version = RedisAddressRewriter(proxied_address, complaints.append), chance.choice((2, 3))
+    chance = random.Random(seed)
+    complaints = []
+    rewriter = RedisAddressRewriter(proxied_address, complaints.append)
+    version = chance.choice((2, 3))
     for _ in range(8):
         asked = said = wanted = b""
         for words in chance.choices(list(ANNOUNCED), k=chance.randint(1, 4)):
@@ -62,10 +64,13 @@ def test_announced_addresses_change_and_stored_ones_do_not(seed: int) -> None:
                 resp(ANNOUNCED[words](*place, version), version) for place in (server, proxied_address(server))
             )
             if chance.random() < 0.4:
-                words, true = "GET stored", resp(true.decode(), version) if true[:1] == b"-" else true
+                words = "GET stored"
+                true = resp(true.decode(), version) if true[:1] == b"-" else true
                 ours = true
             pushed = b">2\r\n$10\r\ninvalidate\r\n_\r\n" * (version == 3 and chance.random() < 0.3)
-            asked, said, wanted = asked + redis_command(*words.split()), said + pushed + true, wanted + pushed + ours
+            asked = asked + redis_command(*words.split())
+            said = said + pushed + true
+            wanted = wanted + pushed + ours
         for piece in random_chunks(asked, chance):
             rewriter.on_client_data(piece)
         assert b"".join(map(rewriter.on_server_data, random_chunks(said, chance))) == wanted
@@ -90,7 +95,8 @@ def test_a_subscriber_may_ask_on_the_same_connection() -> None:
 
 def test_an_endless_answer_is_not_held() -> None:
     complaints: list[str] = []
-    rewriter, piece = RedisAddressRewriter(proxied_address, complaints.append), b"x" * 2**20
+    rewriter = RedisAddressRewriter(proxied_address, complaints.append)
+    piece = b"x" * 2**20
     rewriter.on_client_data(redis_command("CLUSTER", "NODES"))
     got = len(rewriter.on_server_data(b"$999999999\r\n"))
     for _ in range(8):

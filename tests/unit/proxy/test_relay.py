@@ -53,14 +53,16 @@ def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
     """A service on loopback that asks the kernel whose a connection is, as the console does."""
 
     async def whose() -> bool:
-        plane, found = DataPlane(SystemClock()), asyncio.get_running_loop().create_future()
+        plane = DataPlane(SystemClock())
+        found = asyncio.get_running_loop().create_future()
 
         async def asks(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.read(1)
             found.set_result(is_same_user(writer.get_extra_info("peername"), writer.get_extra_info("sockname")))
             writer.close()
 
-        service, sock = await asyncio.start_server(asks, "127.0.0.1", 0), listen_on("127.0.0.1:0")
+        service = await asyncio.start_server(asks, "127.0.0.1", 0)
+        sock = listen_on("127.0.0.1:0")
         own, upstream = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, service.sockets[0]))
         await plane.add_proxy(ProxySpec("web", own, upstream), sock)
         reader, client = await asyncio.open_connection(*sock.getsockname())
@@ -158,7 +160,8 @@ def test_a_connection_that_outlives_its_proxy_has_no_fault_any_more() -> None:
 
 
 def test_a_connection_that_fails_when_a_fault_ends_keeps_it_on_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    change, failed = ProxyConnection.set_faults, []
+    change = ProxyConnection.set_faults
+    failed = []
 
     def fail_once(relay: ProxyConnection, faults: Sequence[TrafficFault], now: float) -> None:
         if not faults and not failed:

@@ -93,7 +93,9 @@ async def test_a_switch_between_two_looks_at_the_clock_is_not_passed_over() -> N
     plane.fault_table.inject(
         FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": pulse}, 1, 1000.0), ["web"], 100.0
     )
-    clock.now, clock.leap = 101.985, 0.01  # it is looked at before the switch at 102 and, the next time, after it
+    # it is looked at before the switch at 102 and, the next time, after it
+    clock.now = 101.985
+    clock.leap = 0.01
     plane._on_faults_changed("web")
     assert plane.proxies["web"].faults
     assert plane._pulse_timers["web"].when() - asyncio.get_running_loop().time() < 0.5

@@ -121,12 +121,15 @@ class Stage:
     """A bulk service behind a proxy process."""
 
     def __init__(self, process: ProxySupervisor, service: Bulk, port: int) -> None:
-        self.process, self.service, self.port = process, service, port
+        self.process = process
+        self.service = service
+        self.port = port
         self.writers: list[asyncio.StreamWriter] = []
 
     def pipes(self) -> int:
         """How many ends of pipes the process has."""
-        folder, found = f"/proc/{self.process.pid}/fd", 0
+        folder = f"/proc/{self.process.pid}/fd"
+        found = 0
         for fd in os.listdir(folder):
             with contextlib.suppress(FileNotFoundError):
                 found += os.readlink(f"{folder}/{fd}").startswith("pipe:")
@@ -158,7 +161,8 @@ async def stage(process: ProxySupervisor) -> AsyncIterator[Stage]:
 
 
 async def test_a_long_response_comes_whole_and_the_next_request_is_known(stage: Stage) -> None:
-    before, seen = stage.pipes(), 0
+    before = stage.pipes()
+    seen = 0
 
     def look(left: int) -> None:
         nonlocal seen

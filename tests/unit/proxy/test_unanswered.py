@@ -104,7 +104,8 @@ async def test_a_service_that_is_down_answers_nobody(world: ProxyProcessDriver) 
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
         sock = listener()
-        own, port = f"127.0.0.1:{sock.getsockname()[1]}", nobody.getsockname()[1]
+        own = f"127.0.0.1:{sock.getsockname()[1]}"
+        port = nobody.getsockname()[1]
         await world.process.add_proxy(ProxySpec("down", own, f"127.0.0.1:{port}"), sock)
         for _ in range(10):
             reader, writer = await asyncio.open_connection(*sock.getsockname())

@@ -21,7 +21,10 @@ UPGRADE = request(
 )
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 MASK = b"\x0a\x0b\x0c\x0d"
-TEXT, CONTINUED, CLOSE, PING = 1, 0, 8, 9
+TEXT = 1
+CONTINUED = 0
+CLOSE = 8
+PING = 9
 
 
 def frame(payload: bytes, opcode: int = TEXT, *, masked: bool = False, last: bool = True, rsv: int = 0) -> bytes:
@@ -42,7 +45,8 @@ def frames(data: bytes) -> list[tuple[int, bytes]]:
     """(opcode, payload) of each frame; fails if the last one is not whole."""
     found = []
     while data:
-        size, start = data[1] & 0x7F, 2
+        size = data[1] & 0x7F
+        start = 2
         if size > 125:
             start = 4 if size == 126 else 10
             size = int.from_bytes(data[2:start], "big")
@@ -185,8 +189,10 @@ def test_a_fault_that_comes_and_goes_leaves_whole_frames(messages, places, seed)
     chance = random.Random(seed)
     drop = fault("websocket", seed, probability=0.5)
     driver = opened(drop, before=False)
-    sent = [frame(json.dumps([n, "x" * size]).encode(), TEXT if text else 2, last=whole)
-            for n, (text, size, whole) in enumerate(messages)]  # fmt: skip
+    sent = [
+        frame(json.dumps([n, "x" * size]).encode(), TEXT if text else 2, last=whole)
+        for n, (text, size, whole) in enumerate(messages)
+    ]
     for piece in split_at(b"".join(sent), places):
         driver.set_faults(*([drop] if chance.random() < 0.5 else []))
         driver.service(piece)
