@@ -1,4 +1,4 @@
-"""HOST:PORT, read in one way everywhere."""
+"""Tests of parsing and formatting `HOST:PORT` addresses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftchaos.errors import UsageError
         ("127.0.0.1:7480", "127.0.0.1", 7480),
         ("[::1]:80", "::1", 80),
         ("node-1.example:1", "node-1.example", 1),
-        ("my_shop:8080", "my_shop", 8080),  # docker compose names services so
+        ("my_shop:8080", "my_shop", 8080),  # Docker Compose allows underscores in service names.
         ("node.example.:65535", "node.example.", 65535),
     ],
 )
@@ -30,16 +30,16 @@ def test_addresses(text: str, host: str, port: int) -> None:
         *("[::1]x:80", "ho st:80", "http://a:1", "user@host:80", "host/path:80", "host\n:80", f"{'a' * 254}:80"),
     ],
 )
-def test_addresses_that_are_none(text: str) -> None:
+def test_invalid_addresses_are_refused(text: str) -> None:
     with pytest.raises(UsageError, match="--listen, expected"):
         parse_address(text, what="--listen")
 
 
-def test_port_zero_where_any_will_do() -> None:
+def test_port_zero_is_accepted_on_request() -> None:
     assert parse_address("127.0.0.1:0", any_port=True) == ("127.0.0.1", 0)
 
 
-def test_what_an_address_reaches() -> None:
+def test_loopback_and_wildcard_hosts_are_recognized() -> None:
     assert [host for host in ("localhost", "127.0.0.9", "::1", "10.0.0.1", "shop") if is_loopback(host)] == [
         "localhost",
         "127.0.0.9",

@@ -1,4 +1,4 @@
-"""A leak fails the test that caused it, and no other."""
+"""Tests that a resource leak fails the test that caused it, and no other."""
 
 from __future__ import annotations
 
@@ -76,8 +76,8 @@ async def test_both_ends_of_a_tls_connection_finish_closing(tmp_path: Path) -> N
     async with connections_finish_closing():
         server = await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 0, ssl=server_context)
         address = server.sockets[0].getsockname()
-        trusting = ssl.create_default_context(cafile=certificate)
-        _, writer = await asyncio.open_connection(*address, ssl=trusting, server_hostname="localhost")
+        client_context = ssl.create_default_context(cafile=certificate)
+        _, writer = await asyncio.open_connection(*address, ssl=client_context, server_hostname="localhost")
         client_socket = writer.get_extra_info("socket")
         writer.close()
         server.close()

@@ -1,4 +1,4 @@
-"""Each mutant of `make mutants` changes a mechanism that is there, and leaves its module Python."""
+"""Tests that each mutant of `make mutants` changes existing code and leaves its module valid Python."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tests.mutants.switching import switched_off
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_its_mechanism_can_be_switched_off(mutant: Mutant) -> None:
-    """If its module could not be read, every test would catch it."""
+def test_a_mutant_applies_to_its_module(mutant: Mutant) -> None:
+    """A module with a syntax error would fail every test, so the mutant would prove nothing."""
     root = Path(__file__).parents[2]
     assert all((root / "tests" / test.partition("::")[0]).exists() for test in mutant.tests.split())
     source = (root / mutant.file).read_text()

@@ -1,4 +1,4 @@
-"""Patterns of callers: no search takes longer than its text and its size allow."""
+"""Tests of callers' patterns, whose search time is bounded by the sizes of the text and the pattern."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.safe_regex import Glob, TextTooLongError, matches_shell_pattern, 
 
 
 @pytest.mark.parametrize(
-    ("pattern", "told"),
+    ("pattern", "expected_problem"),
     [
         ("a(?=b)", "(?=: look-arounds"),
         ("(?<!a)b", "(?<!: look-arounds"),
@@ -29,9 +29,9 @@ from raftchaos.safe_regex import Glob, TextTooLongError, matches_shell_pattern, 
         (r"(?i)\d+$", ""),
     ],
 )
-def test_what_is_wrong_with_an_expression_is_named(pattern: str, told: str) -> None:
+def test_the_problem_with_a_regular_expression_is_named(pattern: str, expected_problem: str) -> None:
     problem = validate_regex(pattern)
-    assert told in problem if told else problem is None
+    assert expected_problem in problem if expected_problem else problem is None
 
 
 def test_the_end_of_a_text_may_have_a_line_break() -> None:
@@ -49,12 +49,12 @@ def test_a_text_that_is_too_long_for_a_pattern_is_not_searched_to_its_end() -> N
         search(large, text)
     assert search(large, "a" * 901 + "c" + text)
     with pytest.raises(TextTooLongError):
-        search("[ab]{900}$", text)  # the end of the part that is searched is not the end of the text
+        search("[ab]{900}$", text)  # The end of the searched part is not the end of the text.
     assert not search("(a|a)+$", "a" * 50_000 + "b")
 
 
 @given(some.text("ab*?[]!-^\\é\n", max_size=8), some.text("ab[]!-^\\é\n", max_size=5))
-def test_patterns_of_a_shell_mean_what_they_mean_elsewhere(pattern: str, text: str) -> None:
+def test_shell_patterns_match_like_fnmatch(pattern: str, text: str) -> None:
     assert matches_shell_pattern(pattern, text) == fnmatch.fnmatchcase(text, pattern)
 
 
@@ -70,4 +70,4 @@ def test_filters_of_json_paths_search_in_the_same_way() -> None:
     assert find_all('$.all[?search(@.name, "(?=x)")]', data) == []
     with pytest.raises(TextTooLongError):
         find_all('$[?search(@, "a[ab]{900}c")]', ["ab" * 50_000])
-    assert validate_json_path("$.a[?@.b =~ /(a|a)+$/]"), "an expression of Python"
+    assert validate_json_path("$.a[?@.b =~ /(a|a)+$/]"), "Python regular expressions are refused"

@@ -1,4 +1,4 @@
-"""Everything stored has a format version; other versions are refused, and a schema cannot change without one."""
+"""Tests of format versions: other versions are refused, and a stored schema cannot change without a new one."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def old_directory(tmp_path: Path) -> Path:
     return folder
 
 
-# ---- schemas
+# ---- Schemas
 
 
 def test_no_stored_type_changes_without_a_new_version() -> None:
@@ -90,7 +90,7 @@ def test_changing_a_nested_field_needs_a_new_version(fields: list[tuple[str, typ
     assert not unversioned_changes(pinned, schema(2, fields))
 
 
-# ---- other versions
+# ---- Other versions
 
 
 @pytest.mark.parametrize(("version", "build"), [(1, "an earlier"), (3, "a later")])
@@ -150,7 +150,7 @@ def test_a_snapshot_or_command_of_an_earlier_version_is_refused() -> None:
     assert snapshot_refusal.value.hint == command_refusal.value.hint == formats.EARLIER_BUILD_HINT
 
 
-# ---- what an earlier build left
+# ---- Files of an earlier build
 
 
 def test_a_backup_of_an_earlier_build_is_refused() -> None:
@@ -159,7 +159,8 @@ def test_a_backup_of_an_earlier_build_is_refused() -> None:
 
 
 def test_a_peer_refuses_the_data_directory_of_an_earlier_build_and_leaves_it_untouched(old_directory: Path) -> None:
-    (old_directory / "undo" / "main").write_text(f"{2**22} 1\n")  # as if its peer had been killed
+    # Make it look as if the peer had been killed.
+    (old_directory / "undo" / "main").write_text(f"{2**22} 1\n")
     before = contents(old_directory)
     command = [sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", "node-1", "--data-dir", str(old_directory)]
     # A reaper would inherit stderr, so this would also wait for whatever that writes to the directory.

@@ -1,4 +1,7 @@
-"""The client's connections: kept after a whole answer, closed after anything else; a request is sent once."""
+"""Tests of the client's connection pool.
+
+A connection is reused only after a complete response, and a request is never sent twice.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,19 @@ from raftchaos.errors import TooLarge
 from tests.support.tls.server_certificates import write_certificate
 
 
-def answer(text: str) -> bytes:
+def http_response(text: str) -> bytes:
     return f"HTTP/1.1 200 OK\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
 
 
 class Listener:
-    """Answers each path with other bytes, and counts."""
+    """A server whose behavior depends on the path, and which records connections and requests."""
 
     def __init__(self) -> None:
-        self.place = HttpEndpoint("")
+        self.endpoint = HttpEndpoint("")
         self.connections = 0
-        self.asked: list[str] = []
-        self.cut = asyncio.Event()
-        """Half an answer has left."""
+        self.paths: list[str] = []
+        self.half_sent = asyncio.Event()
+        """Set when half of a response has been sent."""
         self.closed = asyncio.Event()
         """Set when the listener has ended a connection after a complete response."""
 
@@ -38,22 +41,22 @@ class Listener:
         try:
             while True:
                 path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
-                self.asked.append(path)
+                self.paths.append(path)
                 if path == "/silent":
                     break
                 if path == "/truncated":
-                    writer.write(answer(path)[:-2])
+                    writer.write(http_response(path)[:-2])
                     break
                 if path == "/last":
-                    writer.write(answer(path))
+                    writer.write(http_response(path))
                     writer.write_eof()
                     self.closed.set()
                     break
                 if path == "/half":
-                    writer.write(answer(path)[:-2])
-                    self.cut.set()
+                    writer.write(http_response(path)[:-2])
+                    self.half_sent.set()
                 else:
-                    writer.write(answer(path) + (answer("another") if path == "/more" else b""))
+                    writer.write(http_response(path) + (http_response("another") if path == "/more" else b""))
         except (asyncio.IncompleteReadError, ConnectionError):
             pass
         finally:
@@ -62,54 +65,54 @@ class Listener:
 
 @pytest.fixture
 async def listener() -> AsyncIterator[Listener]:
-    made = Listener()
-    async with await asyncio.start_server(made.serve, "127.0.0.1", 0) as server:
-        made.place = HttpEndpoint(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        yield made
+    service = Listener()
+    async with await asyncio.start_server(service.serve, "127.0.0.1", 0) as server:
+        service.endpoint = HttpEndpoint(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        yield service
 
 
 @pytest.fixture
 async def pool() -> AsyncIterator[ConnectionPool]:
-    made = ConnectionPool()
-    yield made
-    made.close()
+    connection_pool = ConnectionPool()
+    yield connection_pool
+    connection_pool.close()
 
 
-async def ask(pool: ConnectionPool, listener: Listener, path: str) -> str:
-    async with pool.connection(listener.place, 5) as connection, asyncio.timeout(5):
+async def get(pool: ConnectionPool, listener: Listener, path: str) -> str:
+    async with pool.connection(listener.endpoint, 5) as connection, asyncio.timeout(5):
         assert await connection.send_request("GET", path, {}) == 200
         return b"".join([piece async for piece in connection.body()]).decode()
 
 
-async def test_a_connection_is_used_again_after_a_whole_answer(pool: ConnectionPool, listener: Listener) -> None:
-    assert [await ask(pool, listener, path) for path in ("/one", "/two")] == ["/one", "/two"]
+async def test_a_connection_is_reused_after_a_complete_response(pool: ConnectionPool, listener: Listener) -> None:
+    assert [await get(pool, listener, path) for path in ("/one", "/two")] == ["/one", "/two"]
     assert listener.connections == 1
 
 
-async def test_an_answer_that_nobody_waits_for_any_more_is_not_that_to_the_next_request(
+async def test_the_response_to_a_cancelled_request_is_not_given_to_the_next(
     pool: ConnectionPool, listener: Listener
 ) -> None:
-    asking = asyncio.create_task(ask(pool, listener, "/half"))
-    await listener.cut.wait()
-    asking.cancel()
-    await asyncio.wait([asking])
-    assert await ask(pool, listener, "/next") == "/next"
+    pending = asyncio.create_task(get(pool, listener, "/half"))
+    await listener.half_sent.wait()
+    pending.cancel()
+    await asyncio.wait([pending])
+    assert await get(pool, listener, "/next") == "/next"
     assert listener.connections == 2
 
 
-async def test_what_comes_after_an_answer_is_not_that_to_the_next_request(
+async def test_extra_data_after_a_response_is_not_given_to_the_next_request(
     pool: ConnectionPool, listener: Listener
 ) -> None:
-    assert await ask(pool, listener, "/more") == "/more"
-    assert await ask(pool, listener, "/next") == "/next"
+    assert await get(pool, listener, "/more") == "/more"
+    assert await get(pool, listener, "/next") == "/next"
     assert listener.connections == 2
 
 
 async def test_a_request_without_an_answer_is_not_sent_again(pool: ConnectionPool, listener: Listener) -> None:
-    await ask(pool, listener, "/kept")
+    await get(pool, listener, "/kept")
     with pytest.raises(IncompleteResponseError, match="the response was cut off, or is not HTTP"):
-        await ask(pool, listener, "/silent")
-    assert listener.asked == ["/kept", "/silent"]
+        await get(pool, listener, "/silent")
+    assert listener.paths == ["/kept", "/silent"]
 
 
 def test_a_client_takes_a_single_address_too() -> None:
@@ -126,8 +129,10 @@ async def test_closing_frees_the_socket_although_the_tls_peer_never_confirms(tmp
         def accept() -> ssl.SSLSocket:
             return server_context.wrap_socket(listening.accept()[0], server_side=True)
 
-        place = HttpEndpoint(f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate))
-        silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), PeerConnection.open(place, 30))
+        endpoint = HttpEndpoint(
+            f"localhost:{listening.getsockname()[1]}", ssl.create_default_context(cafile=certificate)
+        )
+        silent_peer, connection = await asyncio.gather(asyncio.to_thread(accept), PeerConnection.open(endpoint, 30))
     with silent_peer:
         own_sockets = [connection._http.sock, connection._interrupt_socket]
         connection.close()
@@ -136,18 +141,18 @@ async def test_closing_frees_the_socket_although_the_tls_peer_never_confirms(tmp
 
 async def test_a_body_that_ends_early_is_no_response(pool: ConnectionPool, listener: Listener) -> None:
     with pytest.raises(IncompleteResponseError):
-        await ask(pool, listener, "/truncated")
+        await get(pool, listener, "/truncated")
 
 
 async def test_a_connection_that_the_peer_has_closed_is_not_reused(pool: ConnectionPool, listener: Listener) -> None:
-    assert await ask(pool, listener, "/last") == "/last"
+    assert await get(pool, listener, "/last") == "/last"
     await asyncio.wait_for(listener.closed.wait(), 5)
-    assert await ask(pool, listener, "/next") == "/next"
+    assert await get(pool, listener, "/next") == "/next"
     assert listener.connections == 2
 
 
 async def test_a_body_beyond_the_limit_is_refused(pool: ConnectionPool, listener: Listener) -> None:
-    async with pool.connection(listener.place, 5) as connection, asyncio.timeout(5):
+    async with pool.connection(listener.endpoint, 5) as connection, asyncio.timeout(5):
         await connection.send_request("GET", "/large", {})
         with pytest.raises(TooLarge):
             await connection.read(len("/large") - 1)

@@ -1,4 +1,4 @@
-"""Server-sent events survive any way of being cut into pieces."""
+"""Tests that server-sent events are decoded correctly in any chunking."""
 
 from __future__ import annotations
 
@@ -14,12 +14,14 @@ TEXTS = st.lists(WORDS, min_size=1, max_size=3).map("\n".join).filter(bool)
 
 
 @given(st.lists(TEXTS, max_size=5), st.integers(1, 40))
-def test_whatever_is_written_is_read(texts: list[str], size: int) -> None:
+def test_encoded_events_are_decoded_unchanged(texts: list[str], size: int) -> None:
     messages = [ServerSentEvent("taskStatus", text, f"{number}-0") for number, text in enumerate(texts)]
     data = heartbeat("9-9") + b"".join(encode(message) + heartbeat("10-0") for message in messages)
     decoder = Decoder()
-    found = [message for at in range(0, len(data), size) for message in decoder.feed(data[at : at + size])]
-    assert found == messages
+    decoded = [
+        message for offset in range(0, len(data), size) for message in decoder.feed(data[offset : offset + size])
+    ]
+    assert decoded == messages
     assert decoder.last_event_id == ("10-0" if messages else "9-9")
 
 

@@ -1,4 +1,4 @@
-"""A request is sent once, whatever becomes of its connection."""
+"""Tests that an HTTP session sends each request once, whatever happens to its connection."""
 
 from __future__ import annotations
 
@@ -22,46 +22,46 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
 
 
 class Service:
-    """Answers `answers` times, then hangs up on every request."""
+    """A server that responds to the first `answers` requests and then closes the connection on each request."""
 
     def __init__(self, answers: int) -> None:
         self.answers = answers
-        self.asked = [""]
+        self.requests = [""]
         self.address = ""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
             while True:
                 head = (await reader.readuntil(b"\r\n\r\n")).decode()
-                self.asked.append(head.partition(" HTTP")[0])
+                self.requests.append(head.partition(" HTTP")[0])
                 length = re.search(r"Content-Length: (\d+)", head)
                 await reader.readexactly(int(length[1]) if length else 0)
-                if len(self.asked) > self.answers + 1:
+                if len(self.requests) > self.answers + 1:
                     return
                 writer.write(OK)
 
 
 @contextlib.asynccontextmanager
 async def service(answers: int = 0) -> AsyncIterator[Service]:
-    made = Service(answers)
-    async with await asyncio.start_server(made.serve, "127.0.0.1", 0) as server:
-        made.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        yield made
+    fake = Service(answers)
+    async with await asyncio.start_server(fake.serve, "127.0.0.1", 0) as server:
+        fake.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        yield fake
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "DELETE", "POST"])
 @pytest.mark.parametrize("answers", [0, 1], ids=["new connection", "reused connection"])
 async def test_a_request_without_an_answer_is_not_sent_again(method: str, answers: int) -> None:
-    async with service(answers) as asked, http_session(f"http://{asked.address}") as session:
+    async with service(answers) as server, http_session(f"http://{server.address}") as session:
         for _ in range(answers):
             await (await session.get("/first")).read()
-        with pytest.raises(NoResponseError) as found:
+        with pytest.raises(NoResponseError) as caught:
             await session.request(method, "/second")
-        assert isinstance(found.value, aiohttp.ClientError)
-        assert asked.asked[answers + 1 :] == [f"{method} /second"]
+        assert isinstance(caught.value, aiohttp.ClientError)
+        assert server.requests[answers + 1 :] == [f"{method} /second"]
 
 
-async def test_nobody_there_is_said_as_ever() -> None:
+async def test_a_refused_connection_raises_the_usual_error() -> None:
     async with http_session() as session:
         with pytest.raises(aiohttp.ClientConnectorError):
             await session.get("http://127.0.0.1:1/")
@@ -73,35 +73,35 @@ async def test_the_shop_tries_twice() -> None:
         await front.setup()
         await web.TCPSite(front, "127.0.0.1", 0).start()
         async with http_session() as session:
-            answer = await session.get(f"http://127.0.0.1:{front.addresses[0][1]}/checkout?item=1")
-            assert answer.status == 502
-        assert payments.asked[1:] == ["GET /charge?item=1"] * 2
+            response = await session.get(f"http://127.0.0.1:{front.addresses[0][1]}/checkout?item=1")
+            assert response.status == 502
+        assert payments.requests[1:] == ["GET /charge?item=1"] * 2
         await front.cleanup()
 
 
-async def test_a_removal_that_worked_is_told_as_such_also_if_its_answer_got_lost() -> None:
-    """The peer removes the proxy and hangs up; asked again, it says that there is none."""
-    asked = 0
+async def test_a_removal_succeeds_even_if_its_response_was_lost() -> None:
+    """The peer removes the proxy and closes the connection. On the retry, it responds that there is no such proxy."""
+    request_count = 0
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        nonlocal asked
+        nonlocal request_count
         with contextlib.closing(writer):
             await reader.readuntil(b"\r\n\r\n")
-            asked += 1
-            if asked > 1:
+            request_count += 1
+            if request_count > 1:
                 body = b'{"code": "not-found", "detail": "there is no such proxy"}'
                 writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     async with server, insecure_client([f"127.0.0.1:{server.sockets[0].getsockname()[1]}"]) as client:
         await client.remove_proxy("web")
-    assert asked == 2
+    assert request_count == 2
 
 
 def test_every_session_is_made_in_one_place() -> None:
-    """`aiohttp.ClientSession` and `aiohttp.request` send again by themselves."""
+    """`aiohttp.ClientSession` and `aiohttp.request` retry requests on their own."""
     folders = ("raftchaos", "cli", "tests", "benchmarks", "examples", "grafana")
-    found = [
+    call_sites = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for folder in folders
         for path in (ROOT / folder).rglob("*.py")
@@ -109,4 +109,4 @@ def test_every_session_is_made_in_one_place() -> None:
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Call) and re.fullmatch(r"(.*\.)?ClientSession|aiohttp\.request", ast.unparse(node.func))
     ]
-    assert [one.partition(":")[0] for one in found] == ["raftchaos/http_client.py"], found
+    assert [call_site.partition(":")[0] for call_site in call_sites] == ["raftchaos/http_client.py"], call_sites

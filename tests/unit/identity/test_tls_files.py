@@ -1,4 +1,4 @@
-"""Files with which proxies speak TLS: they may belong to others, and may be replaced at any time."""
+"""Tests of the TLS files of proxies, which may belong to other users and be replaced at any time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftchaos.identity.tls_termination import check_certificate
 from raftchaos.identity.tls_upstream import check_upstream_tls_files
 
 
-def test_whoever_owns_a_file_cannot_make_proxies_wait(tmp_path: Path) -> None:
+def test_a_fifo_or_invalid_file_is_refused_without_blocking(tmp_path: Path) -> None:
     pipe = str(tmp_path / "pipe")
     text = tmp_path / "text"
     os.mkfifo(pipe)

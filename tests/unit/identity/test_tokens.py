@@ -1,4 +1,4 @@
-"""Tokens: what people carry says everything, what the cluster keeps lets nobody in."""
+"""Tests of API and join tokens: a token is self-contained, and what the cluster stores of it grants no access."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ REQUEST = {"name": "node-2", "csr": "…"}
 def test_an_api_token_is_recognised_by_its_hash() -> None:
     token = new_api_token()
     other = new_api_token()
-    found = parse_api_token(token.text)
-    assert found is not None
-    assert found[0] == token.id
-    assert verify_secret(found[1], token.digest)
-    assert not verify_secret(found[1], other.digest)
+    parsed = parse_api_token(token.text)
+    assert parsed is not None
+    assert parsed[0] == token.id
+    assert verify_secret(parsed[1], token.digest)
+    assert not verify_secret(parsed[1], other.digest)
     assert token.text not in repr(token)
-    for wrong in ("", "rct_1_2", token.text + "x", token.text.upper(), token.text + "\n"):
-        assert parse_api_token(wrong) is None
+    for invalid in ("", "rct_1_2", token.text + "x", token.text.upper(), token.text + "\n"):
+        assert parse_api_token(invalid) is None
 
 
 def test_a_join_token_proves_one_request_to_one_server() -> None:
@@ -48,7 +48,7 @@ def test_a_join_token_proves_one_request_to_one_server() -> None:
 @pytest.mark.parametrize(
     "text", ["", "secret", "rcj1.x.y", "rcj1." + "a" * 64 + ".short", "rcj1." + "a" * 64 + ".ü" * 40]
 )
-def test_what_is_no_join_token_is_not_repeated(text: str) -> None:
+def test_an_invalid_join_token_is_not_echoed_in_the_error(text: str) -> None:
     with pytest.raises(UsageError) as error:
         parse_join_token(text)
     assert not text or text not in str(error.value)

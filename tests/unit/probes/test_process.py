@@ -1,4 +1,4 @@
-"""The process that asks probes, from main's side: started with the first probe, replaced, ended when nobody asks."""
+"""Tests of the probe process's supervision: it starts with the first probe, is replaced, and ends when idle."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ from tests.support.waiting import until
 ROOT = ResolvedProbe("root", "file", {"path": "/"}, {}, interval_seconds=0.1)
 
 
-class Prober(ProbeProcess):
-    """One that keeps what it is told."""
+class RecordingProbeProcess(ProbeProcess):
+    """A probe process that records its results."""
 
     def __init__(self, folder: Path) -> None:
-        self.told: list[ProbeResult] = []
-        super().__init__(SystemClock(), ProbePolicy(plugin_dir=folder, secret_dir=folder), self.told.append)
+        self.results: list[ProbeResult] = []
+        super().__init__(SystemClock(), ProbePolicy(plugin_dir=folder, secret_dir=folder), self.results.append)
 
 
 @pytest.fixture
-async def prober(tmp_path: Path) -> AsyncIterator[Prober]:
-    process = Prober(tmp_path)
+async def prober(tmp_path: Path) -> AsyncIterator[RecordingProbeProcess]:
+    process = RecordingProbeProcess(tmp_path)
     running = asyncio.create_task(process.run())
     yield process
     running.cancel()
@@ -47,62 +47,68 @@ async def prober(tmp_path: Path) -> AsyncIterator[Prober]:
         await running
 
 
-async def test_it_is_replaced_when_it_dies_or_freezes(prober: Prober, monkeypatch: pytest.MonkeyPatch) -> None:
-    """And its successor asks the same."""
+async def test_the_process_is_replaced_when_it_dies_or_freezes(
+    prober: RecordingProbeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The replacement runs the same probes."""
     await asyncio.sleep(0)
     assert prober.pid is None
     prober.set_probes({"a": ROOT})
-    await until(lambda: len(prober.told) > 2, 60.0)
-    assert {(result.key, result.outcome, result.failure) for result in prober.told} == {("a", "ok", None)}
-    for number in (signal.SIGKILL, signal.SIGSTOP):
+    await until(lambda: len(prober.results) > 2, 60.0)
+    assert {(result.key, result.outcome, result.failure) for result in prober.results} == {("a", "ok", None)}
+    for signal_number in (signal.SIGKILL, signal.SIGSTOP):
         pid = prober.pid
         assert pid is not None
-        os.kill(pid, number)
+        os.kill(pid, signal_number)
         with monkeypatch.context() as patch:
             patch.setattr(limits, "PROBES_SILENCE_TIMEOUT", 3)
             await until(lambda pid=pid: prober.pid != pid, 60.0)
-        prober.told.clear()
-        await until(lambda: prober.told, 60.0)
+        prober.results.clear()
+        await until(lambda: prober.results, 60.0)
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)
     assert prober.restarts == 2
 
 
-async def test_it_ends_when_nothing_is_asked_for_a_while(prober: Prober, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_process_ends_when_idle(prober: RecordingProbeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PROBES_IDLE_TIMEOUT", 1)
     prober.set_probes({"a": ROOT})
-    await until(lambda: prober.told, 60.0)
+    await until(lambda: prober.results, 60.0)
     prober.set_probes({})
     await until(lambda: prober.pid is None, 60.0)
     assert prober.restarts == 0
-    prober.told.clear()
+    prober.results.clear()
     prober.set_probes({"b": ROOT})
-    await until(lambda: prober.told, 60.0)
-    assert {result.key for result in prober.told} == {"b"}
+    await until(lambda: prober.results, 60.0)
+    assert {result.key for result in prober.results} == {"b"}
 
 
-async def test_it_knows_where_the_secrets_are(prober: Prober) -> None:
+async def test_the_process_looks_up_secrets_in_the_configured_folder(prober: RecordingProbeProcess) -> None:
     parameters = {"url": "https://127.0.0.1:1/", "headers": {"Authorization": {"valueFrom": "token"}}}
     prober.set_probes({"a": ResolvedProbe("a", "http", parameters, {})})
-    await until(lambda: prober.told, 60.0)
-    assert prober.told[0].failure == SecretUnavailable("127.0.0.1", "token", "unreadable", "No such file or directory")
+    await until(lambda: prober.results, 60.0)
+    assert prober.results[0].failure == SecretUnavailable(
+        "127.0.0.1", "token", "unreadable", "No such file or directory"
+    )
 
 
-async def test_an_expression_that_never_ends_holds_nobody_up(prober: Prober, public: Path) -> None:
+async def test_an_expensive_pattern_does_not_block_other_probes(prober: RecordingProbeProcess, public: Path) -> None:
     path = public / "text"
     path.write_text("ab" * 50_000)
     endless = ResolvedProbe("endless", "file", {"path": str(path)}, {"matches": "a[ab]{900}c"}, interval_seconds=0.1)
     prober.set_probes({"endless": endless, "a": ROOT})
-    await until(lambda: {result.key for result in prober.told} == {"endless", "a"}, 60.0)
-    prober.told.clear()
-    await until(lambda: sum(result.key == "a" for result in prober.told) > 4, 60.0)
-    told = {(result.key, result.outcome) for result in prober.told}
-    assert told == {("a", "ok"), ("endless", "unknown")}
+    await until(lambda: {result.key for result in prober.results} == {"endless", "a"}, 60.0)
+    prober.results.clear()
+    await until(lambda: sum(result.key == "a" for result in prober.results) > 4, 60.0)
+    outcomes = {(result.key, result.outcome) for result in prober.results}
+    assert outcomes == {("a", "ok"), ("endless", "unknown")}
     assert prober.restarts == 0
 
 
-async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, public: Path, tmp_path: Path) -> None:
-    """Also what Python and its libraries load only when it is needed."""
+async def test_the_sandboxed_process_runs_every_type_of_probe(
+    prober: RecordingProbeProcess, public: Path, tmp_path: Path
+) -> None:
+    """This includes the code that Python and its libraries load lazily."""
 
     async def shop(request: web.BaseRequest) -> web.Response:
         return web.json_response({"status": "up", "data": {}}, headers={"X-By": request.headers.get("X-By", "")})
@@ -111,19 +117,19 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
     (tmp_path / "check").chmod(0o700)
     (tmp_path / "localhost").mkdir()
     (tmp_path / "localhost" / "name").write_text("of the peer")
-    async with https_server(shop, public) as there, RawTestServer(shop, host="127.0.0.1") as plain:
+    async with https_server(shop, public) as https_parameters, RawTestServer(shop, host="127.0.0.1") as plain:
         url = f"http://127.0.0.1:{plain.port}/"
-        https = there["url"]
+        https = https_parameters["url"]
         up = {"body": {"jsonPath": "$.status", "equals": "up", "matches": "^.+$"}}
-        asked = {
+        cases = {
             "http": ("http", {"url": url.replace("127.0.0.1", "localhost")}, up, None),
-            "https": ("http", there, up, None),
+            "https": ("http", https_parameters, up, None),
             "unverified": ("http", {"url": https, "verify": False}, {}, None),
             "untrusted": ("http", {"url": https}, {}, "tlsHandshakeFailed"),
             "no authority": ("http", {"url": https, "caFile": str(public / "none")}, {}, "certificatesUnreadable"),
             "secret": (
                 "http",
-                {**there, "headers": {"X-By": {"valueFrom": "name"}}},
+                {**https_parameters, "headers": {"X-By": {"valueFrom": "name"}}},
                 {"headers": {"X-By": ["***"]}},
                 None,
             ),
@@ -140,70 +146,72 @@ async def test_a_process_that_can_open_nothing_asks_everything(prober: Prober, p
         }
         # Each probe runs only once: a connection that arrives while a server shuts down would never be closed.
         timing = {"timeout_seconds": 50.0, "interval_seconds": 3600.0}
-        prober.set_probes({key: ResolvedProbe(key, *one[:3], **timing) for key, one in asked.items()})
-        await until(lambda: {result.key for result in prober.told} == asked.keys(), 60.0)
-    for result in prober.told:
+        prober.set_probes({key: ResolvedProbe(key, *case[:3], **timing) for key, case in cases.items()})
+        await until(lambda: {result.key for result in prober.results} == cases.keys(), 60.0)
+    for result in prober.results:
         code = None if result.failure is None else result.failure.code
-        assert code == asked[result.key][3], result
+        assert code == cases[result.key][3], result
         if isinstance(result.failure, HelperFailed):
             assert "this is not a Kubernetes pod" in result.failure.error
         if isinstance(result.failure, FileUnreadable):
             assert "world-readable" in result.failure.error
 
 
-async def well(_: web.BaseRequest) -> web.Response:
+async def respond_ok(_: web.BaseRequest) -> web.Response:
     return web.Response()
 
 
-@pytest.mark.parametrize("place", [0, 1])
-async def test_a_helper_that_dies_is_not_the_services_fault(prober: Prober, place: int) -> None:
-    """All of them are replaced."""
-    async with RawTestServer(well, host="127.0.0.1") as shop:
+@pytest.mark.parametrize("helper_index", [0, 1])
+async def test_the_death_of_a_helper_is_not_blamed_on_the_service(
+    prober: RecordingProbeProcess, helper_index: int
+) -> None:
+    """The probe process and all its helpers are replaced."""
+    async with RawTestServer(respond_ok, host="127.0.0.1") as shop:
         up = ResolvedProbe("up", "http", {"url": f"http://127.0.0.1:{shop.port}/"}, {}, interval_seconds=0.1)
         prober.set_probes({"up": up})
-        await until(lambda: prober.told, 60.0)
+        await until(lambda: prober.results, 60.0)
         first = prober.pid
-        psutil.Process(first).children()[place].kill()
+        psutil.Process(first).children()[helper_index].kill()
         await until(lambda: prober.pid not in (first, None), 60.0)
-        told = len(prober.told)
-        await until(lambda: len(prober.told) > told and prober.told[-1].outcome == "ok", 60.0)
-    assert "bad" not in {result.outcome for result in prober.told}
+        result_count = len(prober.results)
+        await until(lambda: len(prober.results) > result_count and prober.results[-1].outcome == "ok", 60.0)
+    assert "bad" not in {result.outcome for result in prober.results}
 
 
 @pytest.fixture
 async def counted() -> AsyncIterator[tuple[str, list[float]]]:
-    """The address of a server that notes when connections came."""
-    came: list[float] = []
+    """The address of a server, and the times at which it accepted connections."""
+    arrivals: list[float] = []
 
     async def serve(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        came.append(SystemClock.boot())
+        arrivals.append(SystemClock.boot())
         writer.close()
 
-    listening = await asyncio.start_server(serve, "127.0.0.1", 0)
-    async with listening:
-        yield f"127.0.0.1:{listening.sockets[0].getsockname()[1]}", came
+    listener = await asyncio.start_server(serve, "127.0.0.1", 0)
+    async with listener:
+        yield f"127.0.0.1:{listener.sockets[0].getsockname()[1]}", arrivals
 
 
 async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> None:
-    """The process knows when that is, so it does not matter whether main is there to say it."""
-    (address, came) = counted
-    cells = list[tuple[str, TrafficBucket]]()
+    """The process knows when the lease ends, so it does not depend on the main process."""
+    (address, arrivals) = counted
+    buckets = list[tuple[str, TrafficBucket]]()
     process = LoadProcess(
-        SystemClock(), ProbePolicy(), lambda key, cell: cells.append((key, TrafficBucket.decode(cell)))
+        SystemClock(), ProbePolicy(), lambda key, bucket: buckets.append((key, TrafficBucket.decode(bucket)))
     )
     running = asyncio.create_task(process.run())
     process.set_loads({"t/0": ResolvedLoad("redis", LoadParameters(address=address, requests_per_second=50.0))})
-    await until(lambda: cells, 60.0)
-    assert not came, "there is no lease yet"
+    await until(lambda: buckets, 60.0)
+    assert not arrivals, "there is no lease yet"
     for _ in range(2):
         end = SystemClock.boot() + 3.0
         process.on_renewed(end, 1)
-        await until(lambda end=end: came and SystemClock.boot() > end + 1.0, 60.0)
-        assert max(came) < end + 0.5
+        await until(lambda end=end: arrivals and SystemClock.boot() > end + 1.0, 60.0)
+        assert max(arrivals) < end + 0.5
     process.set_loads({})
-    await until(lambda: sum(cell.counts["type"]["load"][0] for _, cell in cells) == len(came), 60.0)
-    assert {key for key, _ in cells} == {"t/0"}
-    assert {name for _, cell in cells for name in cell.counts["endpoint"]} == {"load redis"}
+    await until(lambda: sum(bucket.counts["type"]["load"][0] for _, bucket in buckets) == len(arrivals), 60.0)
+    assert {key for key, _ in buckets} == {"t/0"}
+    assert {name for _, bucket in buckets for name in bucket.counts["endpoint"]} == {"load redis"}
     running.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await running

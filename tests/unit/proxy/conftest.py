@@ -1,4 +1,4 @@
-"""Real proxy processes, real services behind them, real clients in front of them; all on free loopback ports."""
+"""Fixtures that run a real proxy process between real services and clients, on free loopback ports."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def socket_path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 async def process(socket_path: Path, tmp_path: Path) -> AsyncIterator[ProxySupervisor]:
-    """A watched proxy process."""
+    """A supervised proxy process."""
     supervisor = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "proxy.log")
     await supervisor.start()
     yield supervisor
@@ -29,5 +29,5 @@ async def process(socket_path: Path, tmp_path: Path) -> AsyncIterator[ProxySuper
 @pytest.fixture
 async def world(process: ProxySupervisor) -> AsyncIterator[ProxyProcessDriver]:
     """A proxy process in front of an HTTP service and an echo service."""
-    async with ProxyProcessDriver.open(process) as opened:
-        yield opened
+    async with ProxyProcessDriver.open(process) as driver:
+        yield driver

@@ -1,4 +1,4 @@
-"""What `core.ports.components.ProxyControl` promises, asked of the twin in memory and of a real process."""
+"""Contract tests of `core.ports.components.ProxyControl`, run against the in-memory fake and a real process."""
 
 from __future__ import annotations
 
@@ -21,28 +21,28 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, li
 class Subject:
     proxy: ProxyControl
     traffic: Callable[[str], Awaitable[None]]
-    """Sends one request through the proxy `web`, on which this fault is."""
+    """Sends one request through the proxy `web`, which has the fault with the given key."""
 
 
 @pytest.fixture(params=["twin", "process"])
 async def subject(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Subject]:
     if request.param == "twin":
-        twin = FakeDataPlane(SystemClock())
+        fake = FakeDataPlane(SystemClock())
         sock = listener()
-        await twin.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
+        await fake.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
 
         async def touch(run: str) -> None:
-            twin.touch(run)
+            fake.touch(run)
 
-        yield Subject(twin, touch)
+        yield Subject(fake, touch)
         sock.close()
         return
     process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock())
     await process.start()
-    async with ProxyProcessDriver.open(process) as world:
+    async with ProxyProcessDriver.open(process) as driver:
 
         async def send(run: str) -> None:
-            await world.get()
+            await driver.get()
 
         yield Subject(process, send)
     await process.stop()
@@ -69,7 +69,7 @@ async def test_a_fault_counts_until_it_is_forgotten(subject: Subject) -> None:
     assert await subject.proxy.effects() == {}
 
 
-async def test_a_fault_gets_other_values_and_counts_on(subject: Subject) -> None:
+async def test_a_fault_keeps_its_counters_when_it_is_replaced(subject: Subject) -> None:
     await inject(subject)
     await subject.traffic("r@web")
     await subject.proxy.inject(FaultSpec("r@web", "http_abort", "web", {}, 2, boot_time() + 60))
@@ -79,12 +79,12 @@ async def test_a_fault_gets_other_values_and_counts_on(subject: Subject) -> None
     assert await subject.proxy.types_and_proxies() == {}
 
 
-async def test_an_unknown_fault_reverts_to_nothing(subject: Subject) -> None:
+async def test_reverting_an_unknown_fault_returns_no_effect(subject: Subject) -> None:
     assert await subject.proxy.revert("never@web") == {}
     await subject.proxy.forget("never@web")
 
 
-async def test_what_cannot_be_is_refused(subject: Subject) -> None:
+async def test_an_expired_lease_or_unknown_proxy_is_refused(subject: Subject) -> None:
     with pytest.raises(RaftchaosError):
         await inject(subject, lease=-1)
     with pytest.raises(RaftchaosError):
@@ -93,7 +93,7 @@ async def test_what_cannot_be_is_refused(subject: Subject) -> None:
     assert (await subject.proxy.revert("r@web")).get("touched", 0) == 0
 
 
-async def test_a_lease_that_has_ended_takes_its_faults_along(subject: Subject) -> None:
+async def test_an_expired_lease_ends_its_faults(subject: Subject) -> None:
     await inject(subject, lease=0.05)
     end = boot_time() + 0.05
     while boot_time() <= end:
@@ -106,7 +106,7 @@ async def test_a_lease_that_has_ended_takes_its_faults_along(subject: Subject) -
     assert (await subject.proxy.revert("later@web"))["touched"] == 1
 
 
-async def test_proxies_come_and_go(subject: Subject) -> None:
+async def test_removing_a_proxy_is_idempotent(subject: Subject) -> None:
     assert "web" in await subject.proxy.stats()
     for _ in range(2):
         await subject.proxy.remove_proxy("web")

@@ -1,4 +1,4 @@
-"""Connections through a real process, and how much of it each may hold."""
+"""Tests of connections through a real proxy process, and of the memory that each may use."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.proxy.process_driver import (
 )
 
 
-async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: ProxyProcessDriver) -> None:
+async def test_a_connection_to_a_service_that_is_down_closes_cleanly(world: ProxyProcessDriver) -> None:
     with listener() as sock, listener() as unused:
         port = unused.getsockname()[1]
         unused.close()
@@ -51,7 +51,7 @@ async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: Proxy
                 assert await reader.read() == b""
         reader, writer = await world.connect("down")
         async with asyncio.timeout(10):
-            assert await reader.read() == b"", "who waits for the service to speak is not kept waiting"
+            assert await reader.read() == b"", "a client that waits for a greeting is not left waiting"
         reader, writer = await world.connect("down")
         writer.write(request("GET", "/hit"))
         await read_response(reader)
@@ -63,7 +63,7 @@ async def test_a_connection_to_a_service_that_is_down_ends_in_order(world: Proxy
         assert "down" not in await world.process.stats()
 
 
-async def test_clients_of_a_proxy_of_both_families_are_matched_by_their_own_address(world: ProxyProcessDriver) -> None:
+async def test_clients_of_a_dual_stack_proxy_are_matched_by_their_own_address(world: ProxyProcessDriver) -> None:
     with listen_on("[::]:0") as sock:
         listen = f"[::]:{sock.getsockname()[1]}"
         await world.process.add_proxy(ProxySpec("both", listen, world.upstreams["echo"]), sock)
@@ -78,8 +78,8 @@ async def test_clients_of_a_proxy_of_both_families_are_matched_by_their_own_addr
         await world.process.remove_proxy("both")
 
 
-async def test_a_client_that_does_not_read_holds_only_itself(world: ProxyProcessDriver) -> None:
-    """The proxy buffers a bounded amount for it, and goes on with others."""
+async def test_a_client_that_does_not_read_blocks_only_itself(world: ProxyProcessDriver) -> None:
+    """The proxy buffers a bounded amount for that client and keeps serving others."""
     reader, writer = await world.connect("echo")
     writer.transport.pause_reading()  # type: ignore[attr-defined]
     chunk = b"x" * 65536
@@ -123,14 +123,14 @@ async def test_a_bad_address_is_refused(world: ProxyProcessDriver) -> None:
                 await world.process.add_proxy(ProxySpec("bad", listen, upstream), sock)
 
 
-async def test_connections_go_on_when_a_fault_gets_other_values(world: ProxyProcessDriver) -> None:
+async def test_connections_survive_when_a_fault_is_replaced(world: ProxyProcessDriver) -> None:
     run = "toxic"
     end = boot_time() + LEASE_SECONDS
     await world.process.inject(FaultSpec(run, "blackhole", "echo", {"afterwards": "close", "order": 1}, 1, end))
     reader, writer = await world.connect("echo")
     writer.write(b"held")
     async with asyncio.timeout(15):
-        while not (await world.process.effects())[run]["touched"]:  # noqa: ASYNC110 - asking it is all that tells
+        while not (await world.process.effects())[run]["touched"]:  # noqa: ASYNC110 - only polling reveals it
             await asyncio.sleep(0.01)
     await world.process.inject(FaultSpec(run, "latency", "echo", {"latencyMs": 1, "order": 1}, 2, end))
     assert await asyncio.wait_for(reader.readexactly(4), 15) == b"held"

@@ -1,4 +1,4 @@
-"""What is said over the control socket: who may, in which order, and what is declined."""
+"""Tests of the proxy's control socket: permissions, ordering of calls, and rejected requests."""
 
 from __future__ import annotations
 
@@ -31,28 +31,30 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, co
 from tests.support.waiting import until
 
 
-async def test_a_call_that_is_given_up_does_no_harm_to_others(process: ProxySupervisor, socket_path: Path) -> None:
+async def test_a_cancelled_call_does_not_affect_other_calls(process: ProxySupervisor, socket_path: Path) -> None:
     assert process.pid is not None
     async with connected(socket_path) as client:
         await client.hello()
         os.kill(process.pid, signal.SIGSTOP)
         calls = [asyncio.create_task(client.effects()) for _ in range(3)]
         await asyncio.sleep(0.05)
-        calls[1].cancel()  # it waits for its turn
+        calls[1].cancel()  # This call is still queued.
         await asyncio.sleep(0.05)
         os.kill(process.pid, signal.SIGCONT)
         assert await calls[0] == await calls[2] == {}
         os.kill(process.pid, signal.SIGSTOP)
         calls = [asyncio.create_task(client.effects()) for _ in range(2)]
         await asyncio.sleep(0.05)
-        calls[0].cancel()  # it waits for its answer
+        calls[0].cancel()  # This call is waiting for its response.
         await asyncio.sleep(0.05)
         os.kill(process.pid, signal.SIGCONT)
         assert await calls[1] == {}
         assert not client.is_closed
 
 
-async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: ProxySupervisor, socket_path: Path) -> None:
+async def test_time_in_the_queue_does_not_count_toward_a_call_timeout(
+    process: ProxySupervisor, socket_path: Path
+) -> None:
     assert process.pid is not None
     async with connected(socket_path) as client:
         os.kill(process.pid, signal.SIGSTOP)
@@ -64,14 +66,14 @@ async def test_waiting_for_one_s_turn_is_no_silence_of_the_process(process: Prox
         assert await first == await second == {}
 
 
-async def test_the_control_socket_is_private_and_taken_once(process: ProxySupervisor, socket_path: Path) -> None:
+async def test_the_control_socket_is_private_and_exclusive(process: ProxySupervisor, socket_path: Path) -> None:
     assert stat.S_IMODE(os.stat(socket_path).st_mode) == 0o600
     with pytest.raises(HostEnvironmentError, match="another proxy process is running"):
         open_control_socket(socket_path)
-    code = await asyncio.create_subprocess_exec(
+    child = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, stderr=subprocess.DEVNULL
     )
-    assert await asyncio.wait_for(code.wait(), 20) == HostEnvironmentError.spec.exit_code
+    assert await asyncio.wait_for(child.wait(), 20) == HostEnvironmentError.spec.exit_code
     assert process.ready
 
 
@@ -128,12 +130,12 @@ async def test_garbage_on_the_control_socket_closes_that_connection_only(
     assert process.restarts == 0
 
 
-async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDriver, socket_path: Path) -> None:
+async def test_invalid_requests_are_refused(world: ProxyProcessDriver, socket_path: Path) -> None:
     async with connected(socket_path) as client:
-        good = FaultSpec("r", "latency", "web", {}, 1, boot_time() + 60)
-        spec = to_plain(good)
+        valid_spec = FaultSpec("r", "latency", "web", {}, 1, boot_time() + 60)
+        spec = to_plain(valid_spec)
         proxy = {"name": "x", "listen": "127.0.0.1:1", "upstream": "127.0.0.1:2"}
-        bad = [
+        invalid_calls = [
             ("fly", None, "not an operation of the proxy process"),
             ("lease", {"end": "soon"}, r"Expected `float`, got `str` - at `\$.end`"),
             ("lease", {"end": float("nan")}, r"Expected `float` .* at `\$.end`"),
@@ -149,15 +151,15 @@ async def test_requests_that_make_no_sense_are_declined(world: ProxyProcessDrive
             ("add_proxy", proxy, "0 file descriptors"),
             ("add_proxy", {**proxy, "upstream": "127.0.0.1"}, "expected HOST:PORT"),
         ]
-        for do, what, message in bad:
+        for operation, argument, message in invalid_calls:
             with pytest.raises(Refused, match=message):
-                await client.call(do, what)
+                await client.call(operation, argument)
         with socket.socket() as unbound, pytest.raises(Refused, match="not a listening TCP socket"):
             await client.call_with_fds("add_proxy", proxy, str, [unbound.fileno()])
         with pytest.raises(Refused, match="different settings"), listener() as sock:
             await world.process.add_proxy(ProxySpec("web", "127.0.0.1:1", "127.0.0.1:2"), sock)
-        await client.inject(good)
-        await client.inject(good)
+        await client.inject(valid_spec)
+        await client.inject(valid_spec)
         with pytest.raises(FaultRefused, match=r"at `\$.latencyMs`"):
             await client.inject(FaultSpec("r", "latency", "web", {"latencyMs": -5}, 1, boot_time() + 60))
         assert (await client.hello()).faults == ["r"]
@@ -170,11 +172,11 @@ async def test_a_revert_that_overtakes_its_injection_wins(world: ProxyProcessDri
         await world.process.inject(FaultSpec("late", "http_error", "web", {}, 1, boot_time() + 60))
 
 
-async def test_what_ends_amid_its_injection_does_not_come_with_the_next_process(world: ProxyProcessDriver) -> None:
+async def test_a_fault_reverted_during_injection_is_not_restored_after_a_restart(world: ProxyProcessDriver) -> None:
     injection = asyncio.create_task(
         world.process.inject(FaultSpec("amid", "http_error", "web", {}, 1, boot_time() + 60))
     )
-    await asyncio.sleep(0)  # it is asked for
+    await asyncio.sleep(0)  # Let the task send its request.
     await world.process.revert("amid")
     await injection
     os.kill(world.process.pid, signal.SIGKILL)
@@ -189,13 +191,13 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
         return FaultSpec(run, **{**values, **fields})  # type: ignore[arg-type]
 
     async with connected(socket_path) as client:
-        kept = spec("a")
-        refused = await client.set_faults([kept, spec("b", proxy="echo"), spec("c", fault="?")])
+        retained = spec("a")
+        refused = await client.set_faults([retained, spec("b", proxy="echo"), spec("c", fault="?")])
         assert refused == {"c": f"'?' is not a proxy fault, expected one of {', '.join(sorted(FAULTS))}"}
         assert (await world.get())[0] == 503
-        assert await client.set_faults([kept]) == {}
+        assert await client.set_faults([retained]) == {}
         assert (await world.get())[0] == 503
-        assert (await client.effects())["a"]["touched"] == 2, "what stays keeps its counters"
+        assert (await client.effects())["a"]["touched"] == 2, "a fault that stays keeps its counters"
         assert "lease ended" in (await client.set_faults([spec("d", lease_end=boot_time() - 1)]))["d"]
         assert (await client.hello()).faults == []
         assert await client.set_faults([spec("a")]) == {"a": "a has already ended and cannot be injected again"}
@@ -203,13 +205,13 @@ async def test_the_whole_table_can_be_replaced(world: ProxyProcessDriver, socket
         assert "a" not in await client.effects()
 
 
-def test_the_blocking_client_says_when_nobody_listens(tmp_path: Path) -> None:
+def test_the_blocking_client_reports_a_missing_process(tmp_path: Path) -> None:
     with pytest.raises(ProxyUnavailable) as caught:
         control_protocol.call_all(tmp_path / "none.sock", [{"operation": "hello"}])
     assert caught.value.details["gone"] is True
 
 
-def test_the_reaper_s_part_imports_nothing_heavy() -> None:
+def test_the_module_that_the_reaper_uses_imports_nothing_heavy() -> None:
     code = "import sys, raftchaos.proxy.control.protocol; print(*[m for m in sys.modules])"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert not {"asyncio", "httptools", "uvloop", "pydantic", "ssl"} & set(loaded)

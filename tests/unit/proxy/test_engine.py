@@ -1,4 +1,4 @@
-"""The protocol part alone: no socket, its own clock, arbitrary chunks."""
+"""Tests of the sans-I/O engine, with a simulated clock and arbitrary chunk boundaries."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def always_503() -> TrafficFault:
     return fault("http_error", statusCode=503, body="no")
 
 
-def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
-    places = sorted({cut % (len(data) + 1) for cut in cuts} | {0, len(data)})
-    return [data[a:b] for a, b in itertools.pairwise(places) if a < b]
+def split_at(data: bytes, cuts: list[int]) -> list[bytes]:
+    offsets = sorted({cut % (len(data) + 1) for cut in cuts} | {0, len(data)})
+    return [data[a:b] for a, b in itertools.pairwise(offsets) if a < b]
 
 
 cuts = st.lists(st.integers(0, 10_000), max_size=25)
@@ -67,12 +67,12 @@ def inert_faults() -> list[TrafficFault]:
 )
 @settings(max_examples=300, deadline=None)
 def test_without_an_active_fault_the_bytes_are_the_same(up, down, up_cuts, down_cuts, mode, order) -> None:
-    """No fault, faults of probability 0, and faults that come and go without acting: every byte passes, in order."""
+    """Every byte passes in order with no fault, with faults of probability 0, and while such faults are toggled."""
     driver = EngineDriver(inert_faults() if mode else [])
-    left = [pieces(up, up_cuts), pieces(down, down_cuts)]
-    while left[0] or left[1]:
-        direction = order.choice([d for d in (UPSTREAM, DOWNSTREAM) if left[d]])
-        driver.data(direction, left[direction].pop(0))
+    pending = [split_at(up, up_cuts), split_at(down, down_cuts)]
+    while pending[0] or pending[1]:
+        direction = order.choice([d for d in (UPSTREAM, DOWNSTREAM) if pending[d]])
+        driver.data(direction, pending[direction].pop(0))
         if mode == 2:
             driver.set_faults(*(inert_faults() if order.random() < 0.5 else []))
     driver.eof(UPSTREAM)
@@ -85,32 +85,32 @@ def test_without_an_active_fault_the_bytes_are_the_same(up, down, up_cuts, down_
 @given(st.lists(st.tuples(requests, responses), min_size=1, max_size=8), cuts, cuts, st.integers(0, 1 << 32))
 @settings(max_examples=300, deadline=None)
 def test_each_request_is_answered_once_and_in_order(exchanges, up_cuts, down_cuts, seed) -> None:
-    """Pipelined requests, some answered by the fault: the service sees exactly the others, the client all in order."""
+    """A fault answers some pipelined requests. The service gets exactly the others, and the client all responses."""
     plan = [draw(seed, 0, number) < 0.5 for number in range(len(exchanges))]
     driver = EngineDriver([fault("http_error", seed, statusCode=500, body="bad", probability=0.5)])
-    for data in pieces(b"".join(sent for sent, _ in exchanges), up_cuts):
+    for data in split_at(b"".join(sent for sent, _ in exchanges), up_cuts):
         driver.client(data)
-    passed = [one for one, hit in zip(exchanges, plan, strict=True) if not hit]
+    passed = [exchange for exchange, hit in zip(exchanges, plan, strict=True) if not hit]
     assert driver.sent[UPSTREAM] == b"".join(sent for sent, _ in passed)
-    answers = [(head_response(reply) if sent.startswith(b"HEAD") else reply) for sent, reply in passed]
-    for data in pieces(b"".join(answers), down_cuts):
+    replies = [(head_response(reply) if sent.startswith(b"HEAD") else reply) for sent, reply in passed]
+    for data in split_at(b"".join(replies), down_cuts):
         driver.service(data)
-    left = iter(answers)
+    remaining_responses = iter(replies)
     expected = b""
     for (sent, _), hit in zip(exchanges, plan, strict=True):
-        expected += injected(500, b"bad", head=sent.startswith(b"HEAD")) if hit else next(left)
+        expected += injected_response(500, b"bad", head=sent.startswith(b"HEAD")) if hit else next(remaining_responses)
     assert driver.sent[DOWNSTREAM] == expected
     driver.catch_up()
     assert driver.stats.requests == len(exchanges)
 
 
 def head_response(reply: bytes) -> bytes:
-    """The reply as it is to HEAD: without its body."""
+    """Return the reply without its body, as it is sent for a HEAD request."""
     interim = b"HTTP/1.1 100 Continue\r\n\r\n" if reply.startswith(b"HTTP/1.1 100") else b""
     return interim + reply.removeprefix(interim).partition(b"\r\n\r\n")[0] + b"\r\n\r\n"
 
 
-def injected(status: int, body: bytes, *, head: bool = False, connection: str = "keep-alive") -> bytes:
+def injected_response(status: int, body: bytes, *, head: bool = False, connection: str = "keep-alive") -> bytes:
     reasons = {500: b"Internal Server Error", 503: b"Service Unavailable"}
     return (
         b"HTTP/1.1 %d %s\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: %d\r\nConnection: %s\r\n\r\n"
@@ -120,18 +120,18 @@ def injected(status: int, body: bytes, *, head: bool = False, connection: str = 
 
 @given(cuts, st.integers(0, 400), st.booleans())
 @settings(max_examples=200, deadline=None)
-def test_a_fault_that_comes_and_goes_leaves_the_connection_whole(up_cuts, when, pipelined) -> None:
-    """On and off at any byte: every request gets exactly one answer, in order, and none is seen by halves."""
+def test_toggling_a_fault_leaves_the_connection_intact(up_cuts, switch_offset, pipelined) -> None:
+    """Whichever byte the fault starts at, each request gets one response and none is forwarded in part."""
     sent = b"".join(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) for n in range(8))
     driver = EngineDriver()
-    on = False
+    is_active = False
     given_bytes = 0
     answered_by_service = 0
-    for data in pieces(sent, up_cuts):
+    for data in split_at(sent, up_cuts):
         given_bytes += len(data)
-        if (given_bytes > when) != on:
-            on = not on
-            driver.set_faults(*([always_503()] if on else []))
+        if (given_bytes > switch_offset) != is_active:
+            is_active = not is_active
+            driver.set_faults(*([always_503()] if is_active else []))
         driver.client(data)
         if not pipelined:
             answered_by_service += serve(driver, answered_by_service)
@@ -140,26 +140,26 @@ def test_a_fault_that_comes_and_goes_leaves_the_connection_whole(up_cuts, when, 
     serve(driver, driver.sent[UPSTREAM].count(b" HTTP/1.1\r\n"))
     total = driver.sent[DOWNSTREAM].count(b"HTTP/1.1 200") + driver.sent[DOWNSTREAM].count(b"HTTP/1.1 503")
     assert total == 8
-    seen = [n for n in range(8) if b"POST /%d " % n in driver.sent[UPSTREAM]]
-    assert driver.sent[UPSTREAM] == b"".join(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) for n in seen)
+    forwarded = [n for n in range(8) if b"POST /%d " % n in driver.sent[UPSTREAM]]
+    assert driver.sent[UPSTREAM] == b"".join(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) for n in forwarded)
 
 
-def serve(driver: EngineDriver, already: int) -> int:
-    """The service answers the requests that it has whole, beyond those answered already."""
-    whole = sum(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) in driver.sent[UPSTREAM] for n in range(8))
-    for _ in range(whole - already):
+def serve(driver: EngineDriver, answered_count: int) -> int:
+    """Answer the complete requests that the service has not answered yet, and return their number."""
+    complete = sum(request("POST", f"/{n}", b"x" * n, chunked=n % 2 == 1) in driver.sent[UPSTREAM] for n in range(8))
+    for _ in range(complete - answered_count):
         driver.service(OK)
-    return max(0, whole - already)
+    return max(0, complete - answered_count)
 
 
 @given(st.binary(max_size=300), st.binary(max_size=300), cuts, cuts)
 @settings(max_examples=200, deadline=None)
 def test_garbage_under_all_faults_never_raises(up, down, up_cuts, down_cuts) -> None:
     driver = EngineDriver([always_503(), fault("latency", jitterMs=50), fault("reset_peer", afterMs=500)])
-    for data in pieces(up, up_cuts):
+    for data in split_at(up, up_cuts):
         driver.client(data)
         driver.advance(0.01)
-    for data in pieces(down, down_cuts):
+    for data in split_at(down, down_cuts):
         driver.service(data)
     driver.advance(0.6)
     assert driver.over is Reset
@@ -191,7 +191,7 @@ def test_jitter_never_reorders_and_stays_in_its_range() -> None:
     assert len({at for at, _, _ in driver.times}) > 3
 
 
-def test_a_whole_response_is_delayed_alike_and_counted_once() -> None:
+def test_all_of_a_response_gets_the_same_delay_and_counts_once() -> None:
     slow = fault("latency", latencyMs=100, jitterMs=80, direction="both")
     driver = EngineDriver([slow])
     driver.client(GET)
@@ -204,7 +204,7 @@ def test_a_whole_response_is_delayed_alike_and_counted_once() -> None:
     assert slow.effect.report()["touched"] == slow.effect.report()["requests"] == 1
 
 
-def test_a_request_that_came_with_its_body_goes_on_with_it() -> None:
+def test_a_request_and_its_body_are_forwarded_in_one_write() -> None:
     post = request("POST", "/", b"body")
     driver = EngineDriver([fault("latency", latencyMs=100, direction="both")])
     driver.client(post)
@@ -214,7 +214,7 @@ def test_a_request_that_came_with_its_body_goes_on_with_it() -> None:
     assert [(direction, data) for _, direction, data in driver.times] == [(UPSTREAM, post), (DOWNSTREAM, OK)]
 
 
-def test_what_is_held_is_released_when_the_fault_goes() -> None:
+def test_delayed_data_is_released_when_the_fault_ends() -> None:
     driver = EngineDriver([fault("latency", latencyMs=60_000)])
     driver.client(GET)
     driver.service(OK)
@@ -253,7 +253,7 @@ def test_expect_continue_is_answered_so_that_the_body_can_be_swallowed() -> None
     driver.client(post[:-5])
     assert driver.sent[DOWNSTREAM] == b"HTTP/1.1 100 Continue\r\n\r\n"
     driver.client(b"12345")
-    assert driver.sent[DOWNSTREAM].endswith(injected(503, b"no"))
+    assert driver.sent[DOWNSTREAM].endswith(injected_response(503, b"no"))
     driver.set_faults()
     driver.client(GET)
     assert driver.sent[UPSTREAM] == GET
@@ -263,7 +263,7 @@ def test_expect_continue_is_answered_so_that_the_body_can_be_swallowed() -> None
 def test_a_connection_that_is_not_kept_alive_is_closed_after_the_answer(line) -> None:
     driver = EngineDriver([always_503()])
     driver.client(b"GET / HTTP/1.1\r\n" + line.encode() + b"\r\n\r\n" if line else b"GET / HTTP/1.0\r\n\r\n")
-    assert driver.sent[DOWNSTREAM] == injected(503, b"no", connection="close")
+    assert driver.sent[DOWNSTREAM] == injected_response(503, b"no", connection="close")
     assert driver.shut[DOWNSTREAM]
     driver.client(b"more")
     assert driver.sent[UPSTREAM] == b""
@@ -291,28 +291,28 @@ def test_a_refused_upgrade_stays_http() -> None:
     driver.service(OK)
     driver.client(GET)
     driver.service(OK)
-    assert driver.sent[DOWNSTREAM] == OK + OK + injected(503, b"no")
+    assert driver.sent[DOWNSTREAM] == OK + OK + injected_response(503, b"no")
 
 
 def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
-    kinds = {
+    counters = {
         b"\x16\x03\x01\x02\x00\x01": "skipped_tls",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": "skipped_http2",
         b"PING\r\n": "skipped_not_http",
         b"GET key\r\n": "skipped_not_http",
     }
-    for first, kind in kinds.items():
+    for first, counter in counters.items():
         error = always_503()
         driver = EngineDriver([error])
         driver.client(first)
         driver.service(b"answer")
         assert driver.sent == [first, b"answer"]
-        assert error.effect.report() == {"touched": 0, kind: 1}
+        assert error.effect.report() == {"touched": 0, counter: 1}
         later = always_503()
         driver.set_faults(error, later)
         driver.client(GET)
         assert driver.sent[UPSTREAM] == first + GET
-        assert later.effect.report() == {"touched": 0, kind: 1}
+        assert later.effect.report() == {"touched": 0, counter: 1}
 
 
 def test_a_service_that_speaks_first_is_not_http() -> None:
@@ -336,7 +336,7 @@ def test_unanswered_requests_are_bounded() -> None:
     assert not driver.paused[UPSTREAM]
 
 
-def test_reset_peer_waits_and_touches_open_connections() -> None:
+def test_reset_peer_waits_and_affects_open_connections() -> None:
     reset = fault("reset_peer", afterMs=200)
     driver = EngineDriver()
     driver.client(b"\x00")

@@ -1,4 +1,4 @@
-"""The entry of a search by events: who takes part, what the service gets, and what is reported."""
+"""Tests of an exploration's entry proxy: which requests take part, what the service gets, and what is reported."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def response(body: bytes, status: int = 200) -> bytes:
     return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
 
 
-def redirect(to: str) -> bytes:
-    return f"HTTP/1.1 303 See Other\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n".encode()
+def redirect(location: str) -> bytes:
+    return f"HTTP/1.1 303 See Other\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n".encode()
 
 
 def chunked(body: bytes) -> bytes:
@@ -63,7 +63,7 @@ def chunked(body: bytes) -> bytes:
         ("tracestate", ["traceparent: p", "tracestate: a=b"], ["traceparent: p", "tracestate: {},a=b"]),
     ],
 )
-def test_the_member_is_added_and_all_else_kept(header: str, lines: list[str], expected: list[str]) -> None:
+def test_the_trial_token_is_added_and_all_else_is_kept(header: str, lines: list[str], expected: list[str]) -> None:
     entry = explore("shop", header=header)
     exchange(entry, assignment([0, 3]), NOW)
     driver = connection(entry)
@@ -73,7 +73,7 @@ def test_the_member_is_added_and_all_else_kept(header: str, lines: list[str], ex
     assert entry.effect.report() == {"touched": 1, "participants": 1}
 
 
-def test_other_headers_get_what_services_pass_on() -> None:
+def test_tokens_in_other_headers_have_a_form_that_services_propagate() -> None:
     assert re.fullmatch(r"[\w-]+", trial_token(1, 0, 3, header="x-request-id"))
     added = TrialHeaderCodec("tracestate", SEED).add_token(parse_request(get()), b"m")
     assert re.search(rb"\ntraceparent: 00-[0-9a-f]{32}-[0-9a-f]{16}-00\r\n", bytes(added.fields))  # type: ignore[arg-type]
@@ -81,14 +81,14 @@ def test_other_headers_get_what_services_pass_on() -> None:
 
 @st.composite
 def spellings(draw: st.DrawFn) -> tuple[str, bytes]:
-    """A valid member as somebody outside may disguise it."""
+    """Generate a valid trial token, disguised as an outside client might disguise it."""
     header = draw(st.sampled_from(["baggage", "x-request-id"]))
     blank = st.sampled_from(["", " ", "\t", "+", "\r\n "])
     text = trial_token(5, 0, header=header).replace("=", draw(blank) + "=" + draw(blank))
     text = draw(st.sampled_from(["", "a=b,", "a=b,\r\n ", "a=b%2C"])) + draw(blank) + text
     for _ in range(draw(st.integers(0, 2))):
-        chance = draw(st.randoms(use_true_random=True))
-        text = "".join(f"%{ord(one):02x}" if one not in "\r\n " and chance.random() < 0.2 else one for one in text)
+        rng = draw(st.randoms(use_true_random=True))
+        text = "".join(f"%{ord(char):02x}" if char not in "\r\n " and rng.random() < 0.2 else char for char in text)
     name = draw(st.sampled_from([header, header.upper(), header.replace("-", "_"), header + " "]))
     head = get(f"{header}: first=1", f"{name}:{text}{draw(st.sampled_from(['', ';p', ',z=1']))}", "Last: 1")
     return header, head.replace(b"\r\n", b"\n") if draw(st.booleans()) else head
@@ -96,75 +96,75 @@ def spellings(draw: st.DrawFn) -> tuple[str, bytes]:
 
 @given(spellings())
 @settings(max_examples=150)
-def test_no_member_from_outside_is_obeyed_behind_the_entry(spelled: tuple[str, bytes]) -> None:
-    header, head = spelled
+def test_no_token_from_outside_is_honored_behind_the_entry(spelling: tuple[str, bytes]) -> None:
+    header, head = spelling
     driver = connection(explore("shop", header=header))
     driver.client(head)
     passed = driver.sent[UPSTREAM]
     assert passed.endswith((b"\r\nLast: 1\r\n\r\n", b"\nLast: 1\n\n"))
     assert b": first=1" in passed
-    assert not re.search(rb"\n[ \t]+\r?\n", passed), "some take that for the end of the head"
+    assert not re.search(rb"\n[ \t]+\r?\n", passed), "some servers take a blank line for the end of the head"
     for name, value in parse_request(passed).headers:
         for text in (value.decode(), unquote(value.decode())):
             if name.lower().replace(b"_", b"-") == header.encode():
                 assert TrialHeaderCodec(header, SEED).read(parse_request(get(f"{header}: {text}"))) is None
 
 
-def test_what_propagators_make_of_a_member_is_intact_and_all_else_rewritten() -> None:
-    ours = trial_token(77, 1, 12)
+def test_a_reencoded_token_is_intact_and_any_other_change_is_detected() -> None:
+    token = trial_token(77, 1, 12)
     reader = TrialHeaderCodec("baggage", SEED)
 
     def read(value: str) -> tuple[int, bytes] | None:
         return reader.read(parse_request(get(f"baggage: {value}")))
 
-    encoded = ours.replace(".", "%2E").replace("-", "%2d")
-    for intact in (f"{ours},a=b", f"a=%20 , {ours.replace('=', ' = ')} ;p", encoded, quote(f"a=b,{ours}")):
+    encoded = token.replace(".", "%2E").replace("-", "%2d")
+    for intact in (f"{token},a=b", f"a=%20 , {token.replace('=', ' = ')} ;p", encoded, quote(f"a=b,{token}")):
         assert read(intact) == (77, b"1-12")
-    for changed in (ours[:-1], ours[:20], ours.upper(), ours.replace(".77.", ".78."), "raftchaos=redacted"):
+    for changed in (token[:-1], token[:20], token.upper(), token.replace(".77.", ".78."), "raftchaos=redacted"):
         assert read(changed) is ALTERED_TOKEN
-    assert read(trial_token(2**63, 1)) is ALTERED_TOKEN  # no report could be read with such a number
+    assert read(trial_token(2**63, 1)) is ALTERED_TOKEN  # A report could not hold this number.
     assert read(trial_token(77, 1, seed=8)) is None
-    assert reader.read(parse_request(get(f"Referer: /?a,{ours}", target=f"/?a,{ours}"))) is None
+    assert reader.read(parse_request(get(f"Referer: /?a,{token}", target=f"/?a,{token}"))) is None
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_no_deal_makes_more_take_part_than_the_document_allows(seed: int) -> None:
-    chance = random.Random(seed)
-    share = chance.choice([0.01, 0.05, 0.3])
-    choosing = ParticipantSelector(share, seed)
-    came = Counter[str]()
-    took = Counter[str]()
+def test_no_assignment_selects_more_participants_than_the_document_allows(seed: int) -> None:
+    rng = random.Random(seed)
+    share = rng.choice([0.01, 0.05, 0.3])
+    selector = ParticipantSelector(share, seed)
+    arrived = Counter[str]()
+    selected = Counter[str]()
     history = []
     for number in range(3000):
         if number % 100 == 0:
-            tickets = (TrialToken(0, ()),) * chance.choice([0, 100, 100])
-            choosing.replace([EndpointAssignment(name, chance.choice([0.1, 1.0]), tickets) for name in "abc"])
-        name = chance.choices("abcd", [10, 3, 1, 3])[0]
-        came[name] += 1
-        took[name] += choosing.select(name) is not None
-        history.append(took.total())
-        assert took.total() <= share * came.total() + 1e-6
-        assert took[name] <= max(share, limits.MAX_ENDPOINT_SHARE) * came[name] + 1e-6
+            tokens = (TrialToken(0, ()),) * rng.choice([0, 100, 100])
+            selector.replace([EndpointAssignment(name, rng.choice([0.1, 1.0]), tokens) for name in "abc"])
+        name = rng.choices("abcd", [10, 3, 1, 3])[0]
+        arrived[name] += 1
+        selected[name] += selector.select(name) is not None
+        history.append(selected.total())
+        assert selected.total() <= share * arrived.total() + 1e-6
+        assert selected[name] <= max(share, limits.MAX_ENDPOINT_SHARE) * arrived[name] + 1e-6
     assert max(after - before for before, after in zip(history, history[100:], strict=False)) <= share * 100 + 6
-    assert min(took[name] for name in "abc") > 0, "a busy endpoint takes all"
+    assert min(selected[name] for name in "abc") > 0, "a busy endpoint must not starve the others"
 
 
-def test_the_share_of_a_hand_is_reached_at_uneven_distances_whatever_the_faults() -> None:
+def test_the_assigned_share_is_reached_at_irregular_intervals_whatever_the_faults() -> None:
     def chosen(faults: tuple[int, ...]) -> list[int]:
-        choosing = ParticipantSelector(0.05, 1)
-        found = []
+        selector = ParticipantSelector(0.05, 1)
+        numbers = []
         for number in range(4000):
             if number % 7 == 0:
-                choosing.replace([EndpointAssignment("a", 0.05, (TrialToken(number, faults),) * 2)])
-            found += [number] * (choosing.select("a") is not None)
-        return found
+                selector.replace([EndpointAssignment("a", 0.05, (TrialToken(number, faults),) * 2)])
+            numbers += [number] * (selector.select("a") is not None)
+        return numbers
 
     assert 195 <= len(chosen(())) <= 200
     assert len({number % 20 for number in chosen(())}) > 15
     assert chosen(()) == chosen((1, 2))
 
 
-def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
+def test_trials_are_used_once_in_order_or_returned() -> None:
     entry = explore("shop")
     exchange(entry, assignment([0], [], [0], [0], endpoint="GET /cart/{id}"), NOW)
     driver = connection(entry)
@@ -178,14 +178,14 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
     ]:
         driver.client(get(*lines, target=target))
         driver.service(OK)
-    seen = exchange(entry, assignment([0], endpoint="GET /cart/{id}", first=9), NOW)
-    assert ([one.trial_number for one in seen.outcomes], seen.unused_trial_numbers) == ([1, 2], (3, 4))
-    assert seen.endpoints == (NonParticipantCounts("GET /", 1, 0),)
+    report = exchange(entry, assignment([0], endpoint="GET /cart/{id}", first=9), NOW)
+    assert ([outcome.trial_number for outcome in report.outcomes], report.unused_trial_numbers) == ([1, 2], (3, 4))
+    assert report.endpoints == (NonParticipantCounts("GET /", 1, 0),)
     driver.advance(limits.TRIAL_LIFETIME)
     driver.client(get(target="/cart/4"))
     driver.service(response(b"", 503))
-    seen = exchange(entry, None, driver.now)
-    assert (seen.outcomes, seen.unused_trial_numbers, seen.endpoints) == (
+    report = exchange(entry, None, driver.now)
+    assert (report.outcomes, report.unused_trial_numbers, report.endpoints) == (
         (),
         (9,),
         (NonParticipantCounts("GET /cart/{id}", 1, 1),),
@@ -194,7 +194,7 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "result"),
+    ("reply", "result"),
     [
         (OK, ResponseClass.SERVED),
         (response(b'{"error": "no such page"}', 404), ResponseClass.LOOKS_WRONG),
@@ -218,22 +218,22 @@ def test_tickets_are_used_once_in_their_order_or_given_back() -> None:
         (response(b"<title>Error handling in Python</title>"), ResponseClass.SERVED),
     ],
 )
-@pytest.mark.parametrize("piece", [9, 10_000])
-def test_what_became_of_a_request(said: bytes, result: ResponseClass, piece: int) -> None:
+@pytest.mark.parametrize("chunk_size", [9, 10_000])
+def test_responses_are_classified(reply: bytes, result: ResponseClass, chunk_size: int) -> None:
     entry = explore("shop", error_texts=("Sold out",), late_ms=500.0)
     exchange(entry, assignment([0], [0]), NOW)
     driver = connection(entry)
     for seconds in (0.25, 0.75):
         driver.client(get())
         driver.advance(seconds)
-        for start in range(0, len(said), piece):
-            driver.service(said[start : start + piece])
+        for start in range(0, len(reply), chunk_size):
+            driver.service(reply[start : start + chunk_size])
     late = ResponseClass.FAILED if result is ResponseClass.FAILED else ResponseClass.LATE
-    assert [(one.result, one.duration_ms) for one in exchange(entry, None, NOW).outcomes] == [
+    assert [(outcome.result, outcome.duration_ms) for outcome in exchange(entry, None, NOW).outcomes] == [
         (result, 250),
         (late, 750),
     ]
-    assert driver.sent[DOWNSTREAM] == said * 2
+    assert driver.sent[DOWNSTREAM] == reply * 2
     assert not driver.cell().proxies
 
 
@@ -241,14 +241,14 @@ def test_redirects_are_alike_if_only_identifiers_differ() -> None:
     entry = explore("shop")
     exchange(entry, assignment([], [], [], []), NOW)
     driver = connection(entry)
-    for to in ("/order/7?key=a", "/order/8?key=b", "/order/8?error=b", "/sorry"):
+    for location in ("/order/7?key=a", "/order/8?key=b", "/order/8?error=b", "/sorry"):
         driver.client(get())
-        driver.service(redirect(to))
-    forms = [one.fingerprint for one in exchange(entry, None, NOW).outcomes]
-    assert [forms.index(form) for form in forms] == [0, 0, 2, 3]
+        driver.service(redirect(location))
+    fingerprints = [outcome.fingerprint for outcome in exchange(entry, None, NOW).outcomes]
+    assert [fingerprints.index(fingerprint) for fingerprint in fingerprints] == [0, 0, 2, 3]
 
 
-def test_the_entry_says_which_tickets_may_still_be_under_way() -> None:
+def test_the_entry_reports_the_oldest_open_trial() -> None:
     entry = explore("shop")
     exchange(entry, assignment([0], [0]), NOW)
     slow = connection(entry)
@@ -261,24 +261,24 @@ def test_the_entry_says_which_tickets_may_still_be_under_way() -> None:
     assert (exchange(entry, None, NOW).oldest_open_trial or 0) > 2
 
 
-@pytest.mark.parametrize("who", [UPSTREAM, DOWNSTREAM])
-def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off(who: int) -> None:
+@pytest.mark.parametrize("closing_side", [UPSTREAM, DOWNSTREAM])
+def test_a_request_has_failed_when_its_client_gives_up_or_the_service_breaks_off(closing_side: int) -> None:
     entry = explore("shop")
     exchange(entry, assignment([0]), NOW)
     driver = connection(entry)
     driver.client(get())
     driver.advance(0.5)
-    driver.eof(who)
+    driver.eof(closing_side)
     driver.advance(0.25)
-    if who == UPSTREAM:
+    if closing_side == UPSTREAM:
         driver.service(OK)
-    driver.eof(1 - who)
-    assert [(one.result, one.duration_ms) for one in exchange(entry, None, NOW).outcomes] == [
+    driver.eof(1 - closing_side)
+    assert [(outcome.result, outcome.duration_ms) for outcome in exchange(entry, None, NOW).outcomes] == [
         (ResponseClass.FAILED, 500)
     ]
 
 
-def test_a_request_that_hangs_is_reported_once_and_the_judge_does_not_see_it_wait() -> None:
+def test_a_hanging_request_is_reported_once_and_left_out_of_the_traffic_statistics() -> None:
     entry = explore("shop", late_ms=1000.0)
     exchange(entry, assignment([0]), NOW)
     driver = connection(entry)
@@ -287,7 +287,7 @@ def test_a_request_that_hangs_is_reported_once_and_the_judge_does_not_see_it_wai
     assert not exchange(entry, Assignment(), driver.now).outcomes
     assert not driver.cell().proxies
     driver.advance(1.25)
-    assert [one.result for one in exchange(entry, None, driver.now).outcomes] == [ResponseClass.LATE]
+    assert [outcome.result for outcome in exchange(entry, None, driver.now).outcomes] == [ResponseClass.LATE]
     driver.service(OK)
     assert not exchange(entry, None, driver.now).outcomes
 
@@ -299,28 +299,28 @@ def test_a_report_is_bounded_however_many_endpoints_there_are() -> None:
         driver.client(get(target=f"/page{number}"))
         driver.service(OK)
     endpoints = exchange(entry, None, NOW).endpoints
-    assert (len(endpoints), sum(one.requests for one in endpoints)) == (65, 1100)
+    assert (len(endpoints), sum(counts.requests for counts in endpoints)) == (65, 1100)
 
 
-def test_calls_of_grpc_take_part() -> None:
+def test_grpc_calls_take_part() -> None:
     entry = explore("shop")
     exchange(entry, assignment([0], endpoint="POST /shop.Cart/Add"), NOW)
-    wire = GrpcDriver(*entry.active_parts(NOW))
+    grpc = GrpcDriver(*entry.active_parts(NOW))
     for path in ("/shop.Cart/Add", "/shop.Cart/Add", "/grpc.health.v1.Health/Check"):
-        assert is_intact_echo(wire.unary(path, baggage=f"a=b,{trial_token(9, 0)}"), b"q")
-    assert [call.head["baggage"] for call in wire.got[1].values()] == [f"a=b,{trial_token(1, 0)}", "a=b", "a=b"]
-    seen = exchange(entry, None, NOW)
-    assert [(one.trial_number, one.result) for one in seen.outcomes] == [(1, ResponseClass.SERVED)]
-    assert seen.endpoints == (NonParticipantCounts("POST /shop.Cart/Add", 1, 0),)
-    assert wire.driver.cell().proxies["p"].requests == 2
+        assert is_intact_echo(grpc.unary(path, baggage=f"a=b,{trial_token(9, 0)}"), b"q")
+    assert [call.head["baggage"] for call in grpc.got[1].values()] == [f"a=b,{trial_token(1, 0)}", "a=b", "a=b"]
+    report = exchange(entry, None, NOW)
+    assert [(outcome.trial_number, outcome.result) for outcome in report.outcomes] == [(1, ResponseClass.SERVED)]
+    assert report.endpoints == (NonParticipantCounts("POST /shop.Cart/Add", 1, 0),)
+    assert grpc.driver.cell().proxies["p"].requests == 2
 
 
-def test_the_hand_of_a_family_is_for_its_endpoints_that_have_none() -> None:
-    choosing = ParticipantSelector(1.0, SEED)
-    hands = [
+def test_a_wildcard_assignment_serves_endpoints_without_their_own() -> None:
+    selector = ParticipantSelector(1.0, SEED)
+    assignments = [
         EndpointAssignment("GET /p/{any}", 1.0, (TrialToken(1, ()), TrialToken(2, ()))),
         EndpointAssignment("GET /p/all", 1.0, (TrialToken(3, ()),)),
     ]
-    choosing.replace(hands)
+    selector.replace(assignments)
     names = "POST /p/hat", "GET /q/hat", "", "GET /p/all", "GET /p/all", "GET /p/hat", "GET /p/shoe"
-    assert [one and one.number for one in map(choosing.select, names)] == [None, None, None, 3, None, 1, 2]
+    assert [token and token.number for token in map(selector.select, names)] == [None, None, None, 3, None, 1, 2]

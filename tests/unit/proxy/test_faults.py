@@ -1,4 +1,4 @@
-"""What the faults do, measured from outside: with a client's clock and by what the service saw."""
+"""Tests of faults in a real proxy process, measured by a client's clock and by what the service received."""
 
 from __future__ import annotations
 
@@ -29,49 +29,49 @@ async def test_without_faults_everything_passes(world: ProxyProcessDriver) -> No
     )
 
 
-@pytest.mark.parametrize(("direction", "least"), [("downstream", 0.1), ("upstream", 0.1), ("both", 0.2)])
-async def test_latency_adds_what_it_says(world: ProxyProcessDriver, direction: str, least: float) -> None:
+@pytest.mark.parametrize(("direction", "min_seconds"), [("downstream", 0.1), ("upstream", 0.1), ("both", 0.2)])
+async def test_latency_adds_the_configured_delay(world: ProxyProcessDriver, direction: str, min_seconds: float) -> None:
     run = await world.inject("latency", latencyMs=100, direction=direction)
-    begin = boot_time()
+    start = boot_time()
     assert (await world.get())[0] == 200
-    assert least <= boot_time() - begin < 3 * least
+    assert min_seconds <= boot_time() - start < 3 * min_seconds
     effect = await world.process.revert(run)
     assert effect["touched"] == effect["requests"] == effect["connections"] == 1
-    assert effect["delayedMs"] == round(least * 1000)
-    begin = boot_time()
+    assert effect["delayedMs"] == round(min_seconds * 1000)
+    start = boot_time()
     await world.get()
-    assert boot_time() - begin < 0.1
+    assert boot_time() - start < 0.1
 
 
 @pytest.mark.parametrize("proxy", ["web", "echo"])
 async def test_a_delay_on_a_kept_connection_ends_with_its_lease(world: ProxyProcessDriver, proxy: str) -> None:
-    """There a message waits beside the engine."""
+    """On such a connection, the delayed message waits outside the engine."""
     reader, writer = await world.connect(proxy)
-    said = request("GET", "/") if proxy == "web" else b"\x00hello"
-    writer.write(said)
+    message = request("GET", "/") if proxy == "web" else b"\x00hello"
+    writer.write(message)
     first = await reader.read(1000)
     end = boot_time() + 0.5
     run = await world.inject("latency", proxy, latencyMs=30_000, lease=0.5)
-    writer.write(said)
+    writer.write(message)
     assert await asyncio.wait_for(reader.read(1000), 10) == first
     assert boot_time() >= end
     assert (await world.process.revert(run))["touched"] == 1
 
 
 async def test_latency_keeps_order_and_throughput(world: ProxyProcessDriver) -> None:
-    """Eight megabytes under 100 ms: one delay in all, not one a chunk, and not a byte out of place."""
+    """Eight megabytes are delayed by 100 ms in total, not per chunk, and arrive in order."""
     run = await world.inject("latency", "echo", latencyMs=100)
     data = random.Random(1).randbytes(8 * 1024 * 1024)
     reader, writer = await world.connect("echo")
-    begin = boot_time()
+    start = boot_time()
     writer.write(data)
     writer.write_eof()
     assert await reader.read(-1) == data
-    assert 0.1 <= boot_time() - begin < 3
+    assert 0.1 <= boot_time() - start < 3
     assert (await world.process.revert(run))["bytes"] == len(data)
 
 
-async def test_http_error_hits_the_share_that_its_seed_says(world: ProxyProcessDriver) -> None:
+async def test_http_error_affects_the_requests_that_its_seed_selects(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error", statusCodes=[500, 503], probability=0.3, seed=11)
     reader, writer = await world.connect()
     statuses = []
@@ -85,9 +85,9 @@ async def test_http_error_hits_the_share_that_its_seed_says(world: ProxyProcessD
     assert await world.process.revert(run) == {"touched": sum(hit), "requests": sum(hit), "passed": 200 - sum(hit)}
 
 
-async def test_a_kept_alive_connection_stays_whole(world: ProxyProcessDriver) -> None:
-    """100 mixed requests, pipelined by five, on one connection on which faults come and go."""
-    chance = random.Random(3)
+async def test_a_kept_alive_connection_stays_intact(world: ProxyProcessDriver) -> None:
+    """A single connection carries 100 mixed requests, pipelined in fives, while faults start and end."""
+    rng = random.Random(3)
     reader, writer = await world.connect()
     expected = 0
     run = ""
@@ -98,10 +98,10 @@ async def test_a_kept_alive_connection_stays_whole(world: ProxyProcessDriver) ->
             expected += (await world.process.revert(run))["touched"]
         mixed = [
             (
-                chance.choice(["GET", "POST", "HEAD", "PUT"]),
-                chance.choice(["/", "/chunked"]),
-                chance.randbytes(chance.choice([0, 3, 5000, 200_000])),
-                chance.random() < 0.5,
+                rng.choice(["GET", "POST", "HEAD", "PUT"]),
+                rng.choice(["/", "/chunked"]),
+                rng.randbytes(rng.choice([0, 3, 5000, 200_000])),
+                rng.random() < 0.5,
             )
             for _ in range(5)
         ]
@@ -117,21 +117,21 @@ async def test_a_kept_alive_connection_stays_whole(world: ProxyProcessDriver) ->
     assert world.service.connections == 1
 
 
-async def test_a_connection_that_was_opened_before_takes_the_fault(world: ProxyProcessDriver) -> None:
+async def test_a_fault_affects_a_connection_that_was_opened_earlier(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect()
-    half = request("POST", "/", b"0123456789")
-    writer.write(half[:-5])
+    post = request("POST", "/", b"0123456789")
+    writer.write(post[:-5])
     while (await world.process.stats())["web"].requests == 0:
         pass
     run = await world.inject("http_error")
-    writer.write(half[-5:] + request("GET", "/"))
+    writer.write(post[-5:] + request("GET", "/"))
     assert [(await read_response(reader))[0] for _ in range(2)] == [200, 503]
     await world.process.revert(run)
     writer.write(request("GET", "/"))
     assert (await read_response(reader))[0] == 200
 
 
-async def test_http_error_on_what_is_not_http_says_that_it_touched_nothing(world: ProxyProcessDriver) -> None:
+async def test_http_error_reports_no_effect_on_other_protocols(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error", "echo")
     reader, writer = await world.connect("echo")
     writer.write(b"\x16\x03\x01\x00\x05hello")
@@ -154,12 +154,12 @@ async def test_reset_peer(world: ProxyProcessDriver) -> None:
 
 
 async def connect_and_read(world: ProxyProcessDriver) -> None:
-    """The connecting may meet the reset already."""
+    """Connect and read one byte. The reset may already arrive while connecting."""
     reader, _ = await world.connect("echo")
     await reader.read(1)
 
 
-async def test_reset_peer_waits_and_takes_its_share(world: ProxyProcessDriver) -> None:
+async def test_reset_peer_waits_and_affects_its_share_of_connections(world: ProxyProcessDriver) -> None:
     run = await world.inject("reset_peer", "echo", probability=0.5, afterMs=200, seed=5)
     outcomes = []
     for _ in range(12):
@@ -176,31 +176,31 @@ async def test_reset_peer_waits_and_takes_its_share(world: ProxyProcessDriver) -
         outcome.cancel()
 
 
-async def test_two_faults_compose_and_end_apart(world: ProxyProcessDriver) -> None:
+async def test_two_faults_compose_and_end_independently(world: ProxyProcessDriver) -> None:
     slow = await world.inject("latency", latencyMs=150)
     error = await world.inject("http_error")
-    begin = boot_time()
+    start = boot_time()
     assert (await world.get())[0] == 503
-    assert boot_time() - begin >= 0.15
+    assert boot_time() - start >= 0.15
     await world.process.revert(slow)
-    begin = boot_time()
+    start = boot_time()
     assert (await world.get())[0] == 503
-    assert boot_time() - begin < 0.15
+    assert boot_time() - start < 0.15
     await world.process.revert(error)
     assert (await world.get())[0] == 200
 
 
-async def test_the_end_of_the_lease_ends_everything_without_a_word(world: ProxyProcessDriver) -> None:
-    """No message comes; a request that is held is let go, and a new one is not touched."""
+async def test_lease_expiry_ends_all_faults_without_a_message(world: ProxyProcessDriver) -> None:
+    """Without any control message, a delayed request is released and new requests are unaffected."""
     slow = await world.inject("latency", latencyMs=30_000, lease=0.5)
     end = boot_time() + 0.5
     error = await world.inject("http_error", "echo", lease=0.5)
     status, _ = await asyncio.wait_for(world.get(), 5)
     assert status == 200
     assert end - 0.1 <= boot_time() < end + 1
-    begin = boot_time()
+    start = boot_time()
     assert (await world.get())[0] == 200
-    assert boot_time() - begin < 5
+    assert boot_time() - start < 5
     effects = await world.process.effects()
     assert effects[slow]["touched"] == 1
     assert effects[error]["touched"] == 0
@@ -225,7 +225,7 @@ async def lease_end(world: ProxyProcessDriver) -> float:
     return (await client.hello()).lease_end
 
 
-async def test_a_renewed_lease_goes_on(world: ProxyProcessDriver) -> None:
+async def test_a_renewed_lease_keeps_faults_active(world: ProxyProcessDriver) -> None:
     await world.inject("http_error", lease=0.3)
     end = boot_time() + 1
     while boot_time() < end:

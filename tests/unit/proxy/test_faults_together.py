@@ -1,4 +1,4 @@
-"""Faults of TCP beside, behind and after one another: what one holds, the others keep, and nothing is lost."""
+"""Tests of combined and successive TCP faults: each respects the data that another delays, and nothing is lost."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.proxy.faults import FAULTS
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, dropping_blackhole, fault
 
 
-def test_a_timeout_that_another_replaces_closes_nothing_and_loses_nothing() -> None:
+def test_replacing_a_blackhole_closes_nothing_and_loses_nothing() -> None:
     old, new = (fault("blackhole", afterwards="close") for _ in range(2))
     driver = EngineDriver([old])
     driver.service(b"\x00held")
@@ -34,17 +34,17 @@ def test_limit_data_ends_after_what_another_fault_still_holds() -> None:
     assert driver.over is Close
 
 
-SLOW = {
+DELAY_PARAMETERS = {
     "latency": {"latencyMs": 100},
     "bandwidth": {"kilobytesPerSecond": 1},
     "slicer": {"averageBytes": 3, "delayMs": 10},
 }
 
 
-@pytest.mark.parametrize("slow", SLOW)
+@pytest.mark.parametrize("slow", DELAY_PARAMETERS)
 @pytest.mark.parametrize("size", [10, 50])
 def test_limit_data_behind_a_delay_ends_the_connection(slow: str, size: int) -> None:
-    driver = EngineDriver([fault(slow, **SLOW[slow]), fault("limit_data", limitBytes=10)])
+    driver = EngineDriver([fault(slow, **DELAY_PARAMETERS[slow]), fault("limit_data", limitBytes=10)])
     driver.service(b"\x00" * size)
     assert driver.over is None
     driver.advance(1)
@@ -55,7 +55,7 @@ FIRST_BYTE = {"since": "firstByte", "direction": "downstream", "afterMs": 500}
 
 
 @pytest.mark.parametrize(
-    ("order", "seconds", "how"),
+    ("order", "seconds", "close_command"),
     [
         ([fault("limit_data", limitBytes=10), fault("slow_close", delayMs=600)], 0.6, Close),
         ([fault("slow_close", delayMs=600), fault("limit_data", limitBytes=10)], 0, Close),
@@ -69,8 +69,8 @@ FIRST_BYTE = {"since": "firstByte", "direction": "downstream", "afterMs": 500}
         ),
     ],
 )
-def test_each_fault_acts_on_the_end_that_the_one_before_passes_on(
-    order: list[TrafficFault], seconds: float, how: type[Close | Reset]
+def test_each_fault_acts_on_the_close_that_the_previous_fault_passes_on(
+    order: list[TrafficFault], seconds: float, close_command: type[Close | Reset]
 ) -> None:
     driver = EngineDriver(order)
     driver.service(b"\x00" * 50)
@@ -78,11 +78,11 @@ def test_each_fault_acts_on_the_end_that_the_one_before_passes_on(
         driver.advance(seconds - 0.0005)
         assert driver.over is None
         driver.advance(0.001)
-    assert driver.over is how
+    assert driver.over is close_command
     assert driver.budget.queued_bytes == 0
 
 
-def test_a_fault_with_new_values_keeps_its_place_and_its_count() -> None:
+def test_a_replaced_fault_keeps_its_position_and_its_count() -> None:
     def limit(size: int) -> TrafficFault:
         return FAULTS["limit_data"].from_parameters({"limitBytes": size, "order": 1}, 1)
 
@@ -99,7 +99,7 @@ def test_a_fault_with_new_values_keeps_its_place_and_its_count() -> None:
     assert driver.over is Close
 
 
-def test_ends_that_are_held_add_up_and_go_on_when_a_fault_goes() -> None:
+def test_close_delays_add_up_and_end_with_their_fault() -> None:
     first, second = (fault("slow_close", delayMs=300) for _ in range(2))
     driver = EngineDriver([first, second])
     driver.eof(DOWNSTREAM)
@@ -119,8 +119,8 @@ def test_ends_that_are_held_add_up_and_go_on_when_a_fault_goes() -> None:
 @pytest.mark.parametrize(
     "order", [("latency", "blackhole"), ("blackhole", "latency"), ("latency", "slicer", "blackhole")]
 )
-def test_the_end_of_one_fault_leaves_what_others_hold(order: tuple[str, ...]) -> None:
-    """Whatever comes first: without the slow one the dead one still holds, without that everything is there."""
+def test_ending_one_fault_keeps_the_data_that_others_hold(order: tuple[str, ...]) -> None:
+    """In any order, the blackhole holds data after the other faults end, and releases all of it when it ends."""
     faults = {kind: fault(kind) for kind in order}
     driver = EngineDriver(list(faults.values()))
     driver.service(OPAQUE_DATA)
@@ -138,7 +138,7 @@ def test_the_end_of_one_fault_leaves_what_others_hold(order: tuple[str, ...]) ->
     assert driver.budget.queued_bytes == 0
 
 
-SHAPING = st.lists(
+DELAYING_FAULT_TYPES = st.lists(
     st.sampled_from(["latency", "bandwidth", "slicer", "slow_close", "blackhole", "limit_time"]),
     unique=True,
     max_size=4,
@@ -146,22 +146,25 @@ SHAPING = st.lists(
 
 
 @given(
-    SHAPING, SHAPING, st.lists(st.tuples(st.booleans(), st.binary(min_size=1, max_size=400)), max_size=20), st.data()
+    DELAYING_FAULT_TYPES,
+    DELAYING_FAULT_TYPES,
+    st.lists(st.tuples(st.booleans(), st.binary(min_size=1, max_size=400)), max_size=20),
+    st.data(),
 )
 @settings(max_examples=150, deadline=None)
-def test_faults_that_only_hold_lose_nothing(first, then, pieces, data) -> None:
-    """Whatever comes and goes, in the end every byte has arrived, in order, once."""
-    known = {kind: fault(kind, direction="both") for kind in ("latency", "bandwidth", "slicer", "slow_close")}
-    known["blackhole"] = fault("blackhole", direction="both")
-    known["limit_time"] = fault("limit_time", limitMs=600_000)
-    driver = EngineDriver([known[kind] for kind in first])
+def test_faults_that_only_hold_lose_nothing(first, second, pieces, data) -> None:
+    """Whichever faults start and end, every byte eventually arrives once and in order."""
+    faults = {kind: fault(kind, direction="both") for kind in ("latency", "bandwidth", "slicer", "slow_close")}
+    faults["blackhole"] = fault("blackhole", direction="both")
+    faults["limit_time"] = fault("limit_time", limitMs=600_000)
+    driver = EngineDriver([faults[kind] for kind in first])
     expected = [b"", b""]
     for down, piece in pieces:
         driver.data(DOWNSTREAM if down else UPSTREAM, b"\x00" + piece)
         expected[down] += b"\x00" + piece
         driver.advance(data.draw(st.floats(0, 0.2)))
         if data.draw(st.integers(0, 3)) == 0:
-            driver.set_faults(*[known[kind] for kind in then])
+            driver.set_faults(*[faults[kind] for kind in second])
     driver.eof(UPSTREAM)
     driver.eof(DOWNSTREAM)
     driver.set_faults()
@@ -170,7 +173,7 @@ def test_faults_that_only_hold_lose_nothing(first, then, pieces, data) -> None:
     assert driver.budget.queued_bytes == 0
 
 
-def test_the_budget_of_all_connections_is_given_back() -> None:
+def test_the_shared_buffer_budget_is_released() -> None:
     budget = BufferBudget()
     assert budget.queued_bytes == 0
     driver = EngineDriver([fault("blackhole")])

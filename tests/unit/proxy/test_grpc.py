@@ -1,4 +1,4 @@
-"""The fault of gRPC calls by events; both ends of the connection are a library of others."""
+"""Tests of the gRPC fault in the engine, with a third-party HTTP/2 library at both ends."""
 
 from __future__ import annotations
 
@@ -19,34 +19,34 @@ from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intac
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 
-def test_a_status_in_place_of_the_service() -> None:
-    wire = GrpcDriver()
+def test_a_status_is_returned_instead_of_calling_the_service() -> None:
+    grpc = GrpcDriver()
     for _ in range(5):
-        assert is_intact_echo(wire.unary(), b"q")
-    wire.driver.set_faults(
+        assert is_intact_echo(grpc.unary(), b"q")
+    grpc.driver.set_faults(
         error := fault("grpc", status="NOT_FOUND", message="50% é", match={"path": "*/Add"}, nameFault=True)
     )
     for _ in range(3):
-        got = wire.unary(secret="s" * 50)
-        assert got.head["grpc-status"] == "5"
-        assert got.head["grpc-message"] == "50%25 %C3%A9"
-        assert got.head["raftchaos-fault"] == "grpc"
-        assert is_intact_echo(wire.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
+        call = grpc.unary(secret="s" * 50)
+        assert call.head["grpc-status"] == "5"
+        assert call.head["grpc-message"] == "50%25 %C3%A9"
+        assert call.head["raftchaos-fault"] == "grpc"
+        assert is_intact_echo(grpc.unary("/shop.Cart/Get", b"other", secret="s" * 50), b"other")
     assert error.effect.report() == {"touched": 3, "calls": 3, "unmatched": 3}
-    wire.driver.set_faults()
+    grpc.driver.set_faults()
     for n in range(5):
-        assert is_intact_echo(wire.unary(secret=f"s{n}"), b"q")
-    assert len(wire.got[1]) == 13, "the service has not seen the others"
+        assert is_intact_echo(grpc.unary(secret=f"s{n}"), b"q")
+    assert len(grpc.got[1]) == 13, "the service has not seen the others"
 
 
 def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
-    wire = GrpcDriver(fault("grpc", match={"path": "/up/*"}))
-    for _ in range(40):  # more than the window of the connection, which must be given back
-        stream = wire.begin("/up/Load")
-        assert wire.got[0][stream].head["grpc-status"] == "14"
+    grpc = GrpcDriver(fault("grpc", match={"path": "/up/*"}))
+    for _ in range(40):  # In total this exceeds the connection's window, so the proxy must replenish it.
+        stream = grpc.begin("/up/Load")
+        assert grpc.got[0][stream].head["grpc-status"] == "14"
     for _ in range(40):
-        stream = wire.client.get_next_available_stream_id()
-        wire.client.send_headers(
+        stream = grpc.client.get_next_available_stream_id()
+        grpc.client.send_headers(
             stream,
             [
                 (":method", "POST"),
@@ -56,26 +56,26 @@ def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
                 ("content-type", "application/grpc+proto"),
             ],
         )
-        wire.client.send_data(stream, b"x" * 10_000, pad_length=9)
-        wire.pump()
-    assert wire.client.outbound_flow_control_window == 65_535
-    assert is_intact_echo(wire.unary(data=b"z" * 100_000), b"z" * 100_000)
+        grpc.client.send_data(stream, b"x" * 10_000, pad_length=9)
+        grpc.pump()
+    assert grpc.client.outbound_flow_control_window == 65_535
+    assert is_intact_echo(grpc.unary(data=b"z" * 100_000), b"z" * 100_000)
 
 
 @pytest.mark.parametrize(("direction", "status"), [("downstream", "ABORTED"), ("downstream", None), ("upstream", 4)])
-def test_a_stream_is_cut_after_so_many_messages(direction: str, status: str | int | None) -> None:
-    wire = GrpcDriver()
-    stream = wire.begin("/chat/Both")
-    wire.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
-    wire.say(wire.service, stream, b"before" * 10)
-    given = {} if status is None else {"status": status}
-    cut = fault("grpc", action="abort", afterMessages=3, direction=direction, match={"path": "/chat/*"}, **given)
-    wire.driver.set_faults(cut)
-    source = wire.service if direction == "downstream" else wire.client
+def test_a_stream_is_aborted_after_a_number_of_messages(direction: str, status: str | int | None) -> None:
+    grpc = GrpcDriver()
+    stream = grpc.begin("/chat/Both")
+    grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
+    grpc.say(grpc.service, stream, b"before" * 10)
+    parameters = {} if status is None else {"status": status}
+    cut = fault("grpc", action="abort", afterMessages=3, direction=direction, match={"path": "/chat/*"}, **parameters)
+    grpc.driver.set_faults(cut)
+    source = grpc.service if direction == "downstream" else grpc.client
     source.send_data(stream, b"".join(message(b"%d" % n) for n in range(6)))
-    wire.pump()
-    at_client = wire.got[0][stream]
-    at_service = wire.got[1][stream]
+    grpc.pump()
+    at_client = grpc.got[0][stream]
+    at_service = grpc.got[1][stream]
     assert at_service.reset == 8
     if direction == "downstream":
         assert at_client.messages == [b"before" * 10, b"0", b"1", b"2"]
@@ -86,117 +86,117 @@ def test_a_stream_is_cut_after_so_many_messages(direction: str, status: str | in
     else:
         assert at_client.trailers["grpc-status"] == ("10" if status == "ABORTED" else "4")
     assert cut.effect.report() == {"touched": 1, "calls": 1}
-    wire.driver.set_faults()
+    grpc.driver.set_faults()
     for _ in range(3):
-        assert is_intact_echo(wire.unary(), b"q")
+        assert is_intact_echo(grpc.unary(), b"q")
     assert source.outbound_flow_control_window == 65_535
 
 
 def test_messages_are_delayed_without_holding_up_other_calls() -> None:
     slow = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"}, nameFault=True)
-    wire = GrpcDriver()
-    wire.unary()
-    wire.driver.set_faults(slow)
-    late = wire.unary("/slow/One", x_y="1")
+    grpc = GrpcDriver()
+    grpc.unary()
+    grpc.driver.set_faults(slow)
+    late = grpc.unary("/slow/One", x_y="1")
     assert not late.data
-    assert is_intact_echo(wire.unary(), b"q")
-    wire.driver.advance(0.49)
-    wire.pump()
+    assert is_intact_echo(grpc.unary(), b"q")
+    grpc.driver.advance(0.49)
+    grpc.pump()
     assert not late.data
-    wire.driver.advance(0.02)
-    wire.pump()
+    grpc.driver.advance(0.02)
+    grpc.pump()
     assert is_intact_echo(late, b"q")
     assert late.ended
     assert late.head["raftchaos-fault"] == "grpc"
     assert slow.effect.report() == {"touched": 1, "messages": 1, "delayedMs": 500, "unmatched": 1}
-    last = wire.unary("/slow/Two")
-    wire.driver.set_faults()
-    wire.pump()
-    assert is_intact_echo(last, b"q"), "what it held goes at once"
-    assert wire.driver.budget.queued_bytes == 0
+    last = grpc.unary("/slow/Two")
+    grpc.driver.set_faults()
+    grpc.pump()
+    assert is_intact_echo(last, b"q"), "delayed messages are released at once"
+    assert grpc.driver.budget.queued_bytes == 0
 
 
-def test_what_one_call_brings_costs_no_look_at_all_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    wire = GrpcDriver(fault("grpc", action="delay", delayMs=500, direction="both"))
+def test_an_incoming_frame_does_not_poll_every_delayed_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    grpc = GrpcDriver(fault("grpc", action="delay", delayMs=500, direction="both"))
     streams = []
     for _ in range(80):
-        streams.append(wire.begin())
-        wire.client.send_data(streams[-1], message(b"q"), end_stream=True)
-        wire.pump()
-    looks: list[float] = []
-    due = DelayQueue.pop_due
+        streams.append(grpc.begin())
+        grpc.client.send_data(streams[-1], message(b"q"), end_stream=True)
+        grpc.pump()
+    polls: list[float] = []
+    pop_due = DelayQueue.pop_due
 
-    def counted(line: DelayQueue, now: float) -> list[Any]:
-        looks.append(now)
-        return due(line, now)
+    def counting_pop_due(queue: DelayQueue, now: float) -> list[Any]:
+        polls.append(now)
+        return pop_due(queue, now)
 
-    monkeypatch.setattr(DelayQueue, "pop_due", counted)
-    wire.client.ping(b"anything")
-    wire.pump()
-    assert not looks
-    wire.driver.advance(0.6)
-    wire.pump()
-    assert len(looks) < 4 * len(streams)
-    assert all(wire.got[1][stream].messages == [b"q"] for stream in streams)
-    assert wire.driver.budget.queued_bytes == 0
+    monkeypatch.setattr(DelayQueue, "pop_due", counting_pop_due)
+    grpc.client.ping(b"anything")
+    grpc.pump()
+    assert not polls
+    grpc.driver.advance(0.6)
+    grpc.pump()
+    assert len(polls) < 4 * len(streams)
+    assert all(grpc.got[1][stream].messages == [b"q"] for stream in streams)
+    assert grpc.driver.budget.queued_bytes == 0
 
 
-def test_what_waits_for_a_call_that_is_given_up_is_given_back() -> None:
-    wire = GrpcDriver(fault("grpc", action="delay", delayMs=5000, jitterMs=100))
+def test_data_delayed_for_a_cancelled_call_is_released() -> None:
+    grpc = GrpcDriver(fault("grpc", action="delay", delayMs=5000, jitterMs=100))
     for _ in range(20):
-        stream = wire.begin()
-        wire.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
-        wire.say(wire.service, stream, b"x" * 20_000)
-        wire.client.reset_stream(stream)
-        wire.pump()
-        assert wire.got[1][stream].reset == 0
-    assert wire.service.outbound_flow_control_window == 65_535
-    assert wire.driver.budget.queued_bytes == 0
+        stream = grpc.begin()
+        grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
+        grpc.say(grpc.service, stream, b"x" * 20_000)
+        grpc.client.reset_stream(stream)
+        grpc.pump()
+        assert grpc.got[1][stream].reset == 0
+    assert grpc.service.outbound_flow_control_window == 65_535
+    assert grpc.driver.budget.queued_bytes == 0
 
 
 def test_the_service_may_close_while_a_response_waits() -> None:
-    wire = GrpcDriver(fault("grpc", action="delay", delayMs=300))
-    late = wire.unary()
-    wire.driver.eof(DOWNSTREAM)
-    assert not wire.driver.shut[DOWNSTREAM]
-    wire.driver.advance(0.4)
-    wire.deliver()
+    grpc = GrpcDriver(fault("grpc", action="delay", delayMs=300))
+    late = grpc.unary()
+    grpc.driver.eof(DOWNSTREAM)
+    assert not grpc.driver.shut[DOWNSTREAM]
+    grpc.driver.advance(0.4)
+    grpc.deliver()
     assert is_intact_echo(late, b"q")
-    assert wire.driver.shut[DOWNSTREAM]
+    assert grpc.driver.shut[DOWNSTREAM]
 
 
-def test_a_client_that_wants_no_table_and_padding() -> None:
-    wire = GrpcDriver(fault("grpc", match={"path": "/x/*"}), table=0)
-    assert wire.unary("/x/y").head["grpc-status"] == "14"
+def test_a_zero_size_header_table_and_padding_are_supported() -> None:
+    grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}), table=0)
+    assert grpc.unary("/x/y").head["grpc-status"] == "14"
     for _ in range(3):
-        assert is_intact_echo(wire.unary(), b"q")
+        assert is_intact_echo(grpc.unary(), b"q")
     cut = fault("grpc", action="abort", afterMessages=50, direction="both")
-    wire.driver.set_faults(cut)
+    grpc.driver.set_faults(cut)
     for _ in range(30):
-        stream = wire.begin()
-        wire.say(wire.client, stream, b"y" * 20_000, padding=200, last=True)
-        assert wire.got[1][stream].messages == [b"y" * 20_000]
-        wire.respond(stream, b"r")
-    assert wire.client.outbound_flow_control_window == 65_535
+        stream = grpc.begin()
+        grpc.say(grpc.client, stream, b"y" * 20_000, padding=200, last=True)
+        assert grpc.got[1][stream].messages == [b"y" * 20_000]
+        grpc.respond(stream, b"r")
+    assert grpc.client.outbound_flow_control_window == 65_535
 
 
-def test_what_is_no_grpc_is_not_touched() -> None:
+def test_traffic_that_is_not_grpc_is_unaffected() -> None:
     error = fault("grpc")
-    wire = GrpcDriver(error)
-    stream = wire.client.get_next_available_stream_id()
-    wire.client.send_headers(
+    grpc = GrpcDriver(error)
+    stream = grpc.client.get_next_available_stream_id()
+    grpc.client.send_headers(
         stream, [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")], end_stream=True
     )
-    wire.pump()
-    assert wire.got[1][stream].ended
+    grpc.pump()
+    assert grpc.got[1][stream].ended
     assert error.effect.report() == {"touched": 0, "unmatched": 1}
-    for first, kind in ((b"\x16\x03\x01", "skipped_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
+    for first, counter in ((b"\x16\x03\x01", "skipped_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
         other = fault("grpc")
         driver = EngineDriver([other])
         driver.client(first)
-        assert other.effect.report() == {"touched": 0, kind: 1}
+        assert other.effect.report() == {"touched": 0, counter: 1}
     http = fault("http_error")
-    wire.driver.set_faults(http)
+    grpc.driver.set_faults(http)
     assert http.effect.report() == {"touched": 0, "skipped_http2": 1}
 
 
@@ -228,30 +228,30 @@ def test_the_service_may_speak_first() -> None:
 
 
 @pytest.mark.parametrize("touched", [False, True])
-def test_what_breaks_the_rules_is_relayed_as_it_is(touched: bool) -> None:
+def test_protocol_violations_are_relayed_unchanged(touched: bool) -> None:
     error = fault("grpc", match={"path": "/x/*"})
-    wire = GrpcDriver(error)
-    wire.unary("/x/y" if touched else "/y")
-    before = [len(sent) for sent in wire.driver.sent]
-    bad = b"\0\0\1\1\4\0\0\0\x63\xff" + b"rest"  # an index that the table does not have
-    wire.driver.client(bad)
+    grpc = GrpcDriver(error)
+    grpc.unary("/x/y" if touched else "/y")
+    before = [len(sent) for sent in grpc.driver.sent]
+    bad = b"\0\0\1\1\4\0\0\0\x63\xff" + b"rest"  # The header block names an index that is not in the table.
+    grpc.driver.client(bad)
     if touched:
-        assert wire.driver.over is Reset, "the table of the other end is not that of the sender any more"
+        assert grpc.driver.over is Reset, "the header tables of the two ends have diverged"
         return
-    wire.driver.client(b"more")
-    wire.driver.service(b"nothing of sense")
-    assert wire.driver.sent[UPSTREAM][before[0] :] == bad + b"more"
-    assert wire.driver.sent[DOWNSTREAM][before[1] :] == b"nothing of sense"
+    grpc.driver.client(b"more")
+    grpc.driver.service(b"nothing of sense")
+    assert grpc.driver.sent[UPSTREAM][before[0] :] == bad + b"more"
+    assert grpc.driver.sent[DOWNSTREAM][before[1] :] == b"nothing of sense"
     assert error.effect.report() == {"touched": 0, "unmatched": 1, "skipped_not_http": 1}
 
 
-def test_more_streams_than_are_followed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftchaos.limits.MAX_HTTP2_STREAMS", 10)
-    wire = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
-    wire.unary("/x/y")
-    streams = [wire.begin() for _ in range(12)]
-    assert [wire.got[0].get(stream, ReceivedCall()).reset for stream in streams] == [None] * 10 + [7] * 2
-    wire.respond(streams[0])
+    grpc = GrpcDriver(fault("grpc", match={"path": "/x/*"}))
+    grpc.unary("/x/y")
+    streams = [grpc.begin() for _ in range(12)]
+    assert [grpc.got[0].get(stream, ReceivedCall()).reset for stream in streams] == [None] * 10 + [7] * 2
+    grpc.respond(streams[0])
     plain = GrpcDriver()
     streams = [plain.begin() for _ in range(12)]
     for stream in streams:
@@ -259,8 +259,8 @@ def test_more_streams_than_are_followed(monkeypatch: pytest.MonkeyPatch) -> None
         assert is_intact_echo(plain.got[0][stream], b"a")
 
 
-PLACES = st.lists(st.integers(0, 60_000), max_size=12)
-KINDS: list[dict[str, Any]] = [
+SPLIT_OFFSETS = st.lists(st.integers(0, 60_000), max_size=12)
+FAULT_PARAMETERS: list[dict[str, Any]] = [
     {"action": "status"},
     {"action": "abort", "afterMessages": 1},
     {"action": "abort", "afterMessages": 1, "status": 14, "direction": "upstream"},
@@ -269,98 +269,101 @@ KINDS: list[dict[str, Any]] = [
 
 
 @given(
-    PLACES, st.sampled_from(KINDS), st.integers(0, 1 << 30), st.lists(st.integers(0, 40_000), min_size=1, max_size=8)
+    SPLIT_OFFSETS,
+    st.sampled_from(FAULT_PARAMETERS),
+    st.integers(0, 1 << 30),
+    st.lists(st.integers(0, 40_000), min_size=1, max_size=8),
 )
 @settings(max_examples=60, deadline=None)
-def test_a_fault_that_comes_and_goes_leaves_a_whole_connection(places, kind, seed, sizes) -> None:
-    chance = random.Random(seed)
-    touches = fault("grpc", seed, probability=0.5, **kind)
-    wire = GrpcDriver(places=places)
+def test_toggling_a_fault_leaves_the_connection_intact(places, parameters, seed, sizes) -> None:
+    rng = random.Random(seed)
+    grpc_fault = fault("grpc", seed, probability=0.5, **parameters)
+    grpc = GrpcDriver(places=places)
     for size in sizes:
-        wire.driver.set_faults(*([touches] if chance.random() < 0.6 else []))
-        stream = wire.begin(some=f"thing{size % 3}")
-        if wire.got[0].get(stream, ReceivedCall()).ended:
+        grpc.driver.set_faults(*([grpc_fault] if rng.random() < 0.6 else []))
+        stream = grpc.begin(some=f"thing{size % 3}")
+        if grpc.got[0].get(stream, ReceivedCall()).ended:
             continue
         size = min(size, 15_000)
-        wire.say(wire.client, stream, b"c" * size)
-        if chance.random() < 0.5:
-            wire.driver.set_faults()
-            wire.pump()
-        if wire.got[0].setdefault(stream, ReceivedCall()).reset is not None or wire.got[0][stream].ended:
+        grpc.say(grpc.client, stream, b"c" * size)
+        if rng.random() < 0.5:
+            grpc.driver.set_faults()
+            grpc.pump()
+        if grpc.got[0].setdefault(stream, ReceivedCall()).reset is not None or grpc.got[0][stream].ended:
             continue
-        wire.client.end_stream(stream)
-        wire.pump()
-        wire.driver.advance(0.2)
-        wire.pump()
-        at_service = wire.got[1][stream]
+        grpc.client.end_stream(stream)
+        grpc.pump()
+        grpc.driver.advance(0.2)
+        grpc.pump()
+        at_service = grpc.got[1][stream]
         assert at_service.messages == [b"c" * size]
         if at_service.reset is None:
-            wire.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc"), ("x-n", "1")])
-            wire.say(wire.service, stream, b"s" * size)
-            if wire.got[1][stream].reset is None:
-                wire.service.send_headers(stream, [("grpc-status", "0"), ("x-end", "y")], end_stream=True)
-            wire.pump()
-            wire.driver.advance(0.2)
-            wire.pump()
-            assert wire.got[0][stream].messages == [b"s" * size]
-    wire.driver.set_faults()
-    wire.pump()
-    assert is_intact_echo(wire.unary(data=b"end"), b"end")
-    assert wire.client.outbound_flow_control_window == wire.service.outbound_flow_control_window == 65_535
-    assert wire.driver.budget.queued_bytes == 0
+            grpc.service.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc"), ("x-n", "1")])
+            grpc.say(grpc.service, stream, b"s" * size)
+            if grpc.got[1][stream].reset is None:
+                grpc.service.send_headers(stream, [("grpc-status", "0"), ("x-end", "y")], end_stream=True)
+            grpc.pump()
+            grpc.driver.advance(0.2)
+            grpc.pump()
+            assert grpc.got[0][stream].messages == [b"s" * size]
+    grpc.driver.set_faults()
+    grpc.pump()
+    assert is_intact_echo(grpc.unary(data=b"end"), b"end")
+    assert grpc.client.outbound_flow_control_window == grpc.service.outbound_flow_control_window == 65_535
+    assert grpc.driver.budget.queued_bytes == 0
 
 
-def counted(wire: GrpcDriver) -> TrafficBucket:
-    return TrafficBucket.decode(wire.driver.folding.close_second(1_700_000_000, {}).encode())
+def close_bucket(grpc: GrpcDriver) -> TrafficBucket:
+    return TrafficBucket.decode(grpc.driver.folding.close_second(1_700_000_000, {}).encode())
 
 
-def test_calls_stand_in_the_cell_with_their_status_and_latency() -> None:
-    wire = GrpcDriver()
+def test_calls_are_counted_with_their_status_and_latency() -> None:
+    grpc = GrpcDriver()
     for status, seconds in (("0", 0.1), ("0", 0.1), ("14", 0.4), ("5", 0.1)):
-        stream = wire.begin()
-        wire.say(wire.client, stream, b"question", last=True)
-        wire.driver.advance(seconds)
-        wire.respond(stream, b"answer", status=status)
-    cell = counted(wire)
-    assert cell.counts["type"]["request"] == (4, 1)  # what is not found is no failure of the service
-    assert cell.counts["endpoint"] == {"POST /shop.Cart/Add": (4, 1)}
-    assert cell.counts["status"] == {"200": (2, 0), "503": (1, 1), "404": (1, 0)}
-    assert cell.counts["protocol"] == {"http2": (5, 1)}  # with the connection
-    assert cell.latencies[""].quantile(0.5) == pytest.approx(100, rel=0.02)
-    assert cell.latencies["POST /shop.Cart/Add"].quantile(1.0) == pytest.approx(400, rel=0.02)
-    assert [sample["protocol"] for sample in cell.samples] == ["http2"]
+        stream = grpc.begin()
+        grpc.say(grpc.client, stream, b"question", last=True)
+        grpc.driver.advance(seconds)
+        grpc.respond(stream, b"answer", status=status)
+    bucket = close_bucket(grpc)
+    assert bucket.counts["type"]["request"] == (4, 1)  # NOT_FOUND is not a failure of the service.
+    assert bucket.counts["endpoint"] == {"POST /shop.Cart/Add": (4, 1)}
+    assert bucket.counts["status"] == {"200": (2, 0), "503": (1, 1), "404": (1, 0)}
+    assert bucket.counts["protocol"] == {"http2": (5, 1)}  # The connection counts too.
+    assert bucket.latencies[""].quantile(0.5) == pytest.approx(100, rel=0.02)
+    assert bucket.latencies["POST /shop.Cart/Add"].quantile(1.0) == pytest.approx(400, rel=0.02)
+    assert [sample["protocol"] for sample in bucket.samples] == ["http2"]
 
 
-def test_what_faults_do_to_calls_stands_in_the_cell() -> None:
+def test_fault_effects_on_calls_are_counted() -> None:
     delay = fault("grpc", action="delay", delayMs=500, match={"path": "/slow/*"})
-    wire = GrpcDriver(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
-    bad = wire.begin("/bad/Get")
-    slow = wire.begin("/slow/Get")
-    wire.say(wire.client, slow, b"question", last=True)
-    wire.respond(slow, b"answer")
-    assert wire.got[0][bad].ended
-    wire.driver.advance(1.0)
-    wire.pump()
-    cell = counted(wire)
-    assert cell.counts["endpoint"] == {"POST /bad/Get": (1, 1), "POST /slow/Get": (1, 0)}
-    assert cell.latencies["POST /slow/Get"].quantile(0.5) == pytest.approx(500, rel=0.02)
-    assert wire.driver.folding.traffic.affected_by_endpoint == {"POST /bad/Get": 1, "POST /slow/Get": 1}
+    grpc = GrpcDriver(delay, fault("grpc", status="UNAVAILABLE", match={"path": "/bad/*"}))
+    bad = grpc.begin("/bad/Get")
+    slow = grpc.begin("/slow/Get")
+    grpc.say(grpc.client, slow, b"question", last=True)
+    grpc.respond(slow, b"answer")
+    assert grpc.got[0][bad].ended
+    grpc.driver.advance(1.0)
+    grpc.pump()
+    bucket = close_bucket(grpc)
+    assert bucket.counts["endpoint"] == {"POST /bad/Get": (1, 1), "POST /slow/Get": (1, 0)}
+    assert bucket.latencies["POST /slow/Get"].quantile(0.5) == pytest.approx(500, rel=0.02)
+    assert grpc.driver.folding.traffic.affected_by_endpoint == {"POST /bad/Get": 1, "POST /slow/Get": 1}
     assert delay.effect.delays.quantile(0.5) == pytest.approx(500, rel=0.02)
 
 
-def test_a_call_that_its_client_gives_up_failed_unless_its_answer_had_begun() -> None:
-    wire = GrpcDriver()
-    waiting = wire.begin("/a/Wait")
-    watching = wire.begin("/a/Watch")
-    lost = wire.begin("/a/Lost")
-    wire.service.send_headers(watching, [(":status", "200"), ("content-type", "application/grpc")])
-    wire.pump()
+def test_a_cancelled_call_fails_unless_its_response_had_begun() -> None:
+    grpc = GrpcDriver()
+    waiting = grpc.begin("/a/Wait")
+    watching = grpc.begin("/a/Watch")
+    lost = grpc.begin("/a/Lost")
+    grpc.service.send_headers(watching, [(":status", "200"), ("content-type", "application/grpc")])
+    grpc.pump()
     for stream in (waiting, watching):
-        wire.client.reset_stream(stream, error_code=8)
-    wire.pump()
-    assert counted(wire).counts["endpoint"] == {"POST /a/Wait": (1, 1)}
-    wire.driver.engine.on_abort()
-    assert lost in wire.got[1]
-    cell = counted(wire)
-    assert cell.counts["endpoint"] == {"POST /a/Lost": (1, 1)}
-    assert not cell.latencies
+        grpc.client.reset_stream(stream, error_code=8)
+    grpc.pump()
+    assert close_bucket(grpc).counts["endpoint"] == {"POST /a/Wait": (1, 1)}
+    grpc.driver.engine.on_abort()
+    assert lost in grpc.got[1]
+    bucket = close_bucket(grpc)
+    assert bucket.counts["endpoint"] == {"POST /a/Lost": (1, 1)}
+    assert not bucket.latencies

@@ -1,4 +1,4 @@
-"""Faults that answer or hold in the place of a service, by events: no socket, its own clock."""
+"""Tests of faults that answer or delay HTTP requests in place of the service, in the sans-I/O engine."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 
-def statuses(driver: EngineDriver, number: int, sent: bytes = GET) -> list[int]:
-    return [parse_response(exchange(driver, sent))[0] for _ in range(number)]
+def statuses(driver: EngineDriver, count: int, sent: bytes = GET) -> list[int]:
+    return [parse_response(exchange(driver, sent))[0] for _ in range(count)]
 
 
-# ---- patterns of errors
+# ---- Error patterns
 
 
 def test_sequential_fails_the_first_requests_of_each_client() -> None:
@@ -27,7 +27,7 @@ def test_sequential_fails_the_first_requests_of_each_client() -> None:
     assert error.effect.report() == {"touched": 4, "requests": 4, "passed": 5}
 
 
-def test_sequential_by_header_and_again_and_again() -> None:
+def test_sequential_counts_per_header_and_repeats() -> None:
     error = fault("http_error", pattern="sequential", errorsInRow=1, passesInRow=2, per="header:X-User")
     driver = EngineDriver([error])
     ann = request("GET", "/", X_User="ann")
@@ -36,34 +36,34 @@ def test_sequential_by_header_and_again_and_again() -> None:
     assert statuses(driver, 2, bob) == [503, 200]
 
 
-def test_burst_gives_errors_in_rows() -> None:
+def test_burst_gives_consecutive_errors() -> None:
     error = fault("http_error", seed=3, pattern="burst", errorsInRow=5, probability=0.05)
-    found = [status != 200 for status in statuses(EngineDriver([error]), 1000)]
-    rows = [len(list(group)) for hit, group in itertools.groupby(found) if hit]
-    assert all(row % 5 == 0 for row in rows[:-1])
-    assert 20 < len(rows) < 60
+    failed = [status != 200 for status in statuses(EngineDriver([error]), 1000)]
+    burst_lengths = [len(list(group)) for hit, group in itertools.groupby(failed) if hit]
+    assert all(length % 5 == 0 for length in burst_lengths[:-1])
+    assert 20 < len(burst_lengths) < 60
 
 
-def test_an_error_has_the_type_that_its_parameters_say() -> None:
-    """As an API answers its errors: clients parse them."""
+def test_a_structured_error_body_is_sent_as_json() -> None:
+    """Clients parse errors, so an injected error must look like one from an API."""
     driver = EngineDriver([fault("http_error", body={"code": "down", "until": None})])
     driver.client(GET)
     assert b"\r\nContent-Type: application/json\r\n" in driver.sent[DOWNSTREAM]
     assert b'\r\n\r\n{"code": "down", "until": null}' in driver.sent[DOWNSTREAM]
 
 
-# ---- late errors, rate limit
+# ---- Delayed errors and rate limits
 
 
 def test_an_error_may_come_late() -> None:
-    held = fault("http_error", statusCode=504, delayMs=5000)
-    driver = EngineDriver([held])
+    late_error = fault("http_error", statusCode=504, delayMs=5000)
+    driver = EngineDriver([late_error])
     driver.client(GET)
     driver.advance(4.9)
     assert driver.sent == [b"", b""]
     driver.advance(0.2)
     assert parse_response(driver.sent[DOWNSTREAM])[::3] == (504, b"")
-    assert held.effect.report() == {"touched": 1, "requests": 1}
+    assert late_error.effect.report() == {"touched": 1, "requests": 1}
 
 
 def test_requests_behind_one_that_is_held_wait_for_it() -> None:
@@ -81,11 +81,11 @@ def test_requests_behind_one_that_is_held_wait_for_it() -> None:
     driver.service(response())
     driver.eof(DOWNSTREAM)
     rest = driver.sent[DOWNSTREAM]
-    found = []
+    status_codes = []
     while rest:
         status, _, _, rest = parse_response(rest)
-        found.append(status)
-    assert found == [504, 200, 504, 200]
+        status_codes.append(status)
+    assert status_codes == [504, 200, 504, 200]
     assert driver.over is Close
 
 
@@ -135,7 +135,7 @@ def test_rate_limit_per_route() -> None:
     assert statuses(driver, 1, request("GET", "/a?x=2")) == [429]
 
 
-# ---- the response decides
+# ---- Faults that match on the response
 
 
 def test_the_status_of_a_response_is_changed() -> None:
@@ -175,8 +175,8 @@ def test_latency_of_a_route() -> None:
     _, headers, body, rest = parse_response(driver.sent[DOWNSTREAM][len(fast) :])
     assert (headers["raftchaos-fault"], body) == ("latency", BODY)
     assert parse_response(rest)[2] == BODY
-    done = {"touched": 1, "requests": 1, "delayedMs": 100, "bytes": len(response()) + 26}
-    assert slow.effect.report() == {**done, "unmatched": 2}
+    effect = {"touched": 1, "requests": 1, "delayedMs": 100, "bytes": len(response()) + 26}
+    assert slow.effect.report() == {**effect, "unmatched": 2}
 
 
 def test_latency_of_errors_only() -> None:

@@ -1,4 +1,4 @@
-"""Which requests a fault is for: matchers and sticky samples."""
+"""Tests of how matchers and sticky samples select the requests that a fault affects."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
 
-def touched(kind: TrafficFault, sent: bytes, address: str = "192.0.2.1") -> bool:
-    before = kind.effect.report()["touched"]
-    exchange(EngineDriver([kind], address=address), sent)
-    return kind.effect.report()["touched"] > before
+def is_affected(traffic_fault: TrafficFault, sent: bytes, address: str = "192.0.2.1") -> bool:
+    before = traffic_fault.effect.report()["touched"]
+    exchange(EngineDriver([traffic_fault], address=address), sent)
+    return traffic_fault.effect.report()["touched"] > before
 
 
 @pytest.mark.parametrize(
@@ -45,27 +45,27 @@ def touched(kind: TrafficFault, sent: bytes, address: str = "192.0.2.1") -> bool
 )
 def test_all_fields_must_match_and_any_value_of_a_list_may(match, hit, missed) -> None:
     error = fault("http_error", match=match)
-    assert all(touched(error, sent) for sent in hit)
-    assert not any(touched(error, sent) for sent in missed)
+    assert all(is_affected(error, sent) for sent in hit)
+    assert not any(is_affected(error, sent) for sent in missed)
 
 
 def test_matching_the_client() -> None:
     error = fault("http_error", match={"clientAddress": ["10.1.0.0/16", "2001:db8::7"]})
-    assert touched(error, GET, "10.1.255.255")
-    assert touched(error, GET, "::ffff:10.1.0.1"), "an IPv4 client of a socket for both"
-    assert touched(error, GET, "2001:db8::7")
-    assert not touched(error, GET, "10.2.0.0")
-    assert not touched(error, GET, "2001:db8::8")
+    assert is_affected(error, GET, "10.1.255.255")
+    assert is_affected(error, GET, "::ffff:10.1.0.1"), "an IPv4 client of a socket for both"
+    assert is_affected(error, GET, "2001:db8::7")
+    assert not is_affected(error, GET, "10.2.0.0")
+    assert not is_affected(error, GET, "2001:db8::8")
 
 
-def test_a_sample_is_the_same_wherever_the_seed_is() -> None:
+def test_a_sample_depends_only_on_the_seed() -> None:
     def users(seed: int) -> list[bool]:
         error = fault("http_error", seed, sample={"percent": 10, "by": "cookie:sid"})
-        found = [touched(error, request("GET", "/", Cookie=f"a=b; sid={number}")) for number in range(500)]
-        assert not touched(error, GET), "who has no such cookie is not in it"
+        affected = [is_affected(error, request("GET", "/", Cookie=f"a=b; sid={number}")) for number in range(500)]
+        assert not is_affected(error, GET), "a request without the cookie is not sampled"
         report = error.effect.report()
-        assert (report["touched"], report["control"]) == (sum(found), 501 - sum(found))
-        return found
+        assert (report["touched"], report["control"]) == (sum(affected), 501 - sum(affected))
+        return affected
 
     assert users(1) == users(1) != users(2)
     assert 30 < sum(users(1)) < 75
@@ -80,14 +80,14 @@ def test_a_trace_is_in_the_sample_at_every_hop_or_at_none() -> None:
     def hops(trace: int) -> set[bool]:
         first, second, third = (f"00-{trace:032x}-{span:016x}-0{span % 2}" for span in (1, 2, 3))
         return {
-            touched(error, request("GET", "/", traceparent=first)),
-            touched(slow, request("GET", "/", Traceparent=second)),
+            is_affected(error, request("GET", "/", traceparent=first)),
+            is_affected(slow, request("GET", "/", Traceparent=second)),
             wire.unary(traceparent=third).head.get("grpc-status") == "14",
         }
 
-    found = [hops(trace) for trace in range(1, 101)]
-    assert {True, False} not in found
-    assert 15 < found.count({True}) < 45
+    outcomes = [hops(trace) for trace in range(1, 101)]
+    assert {True, False} not in outcomes
+    assert 15 < outcomes.count({True}) < 45
 
 
 @pytest.mark.parametrize(
@@ -103,13 +103,13 @@ def test_a_trace_is_in_the_sample_at_every_hop_or_at_none() -> None:
 )
 def test_only_a_valid_trace_is_in_a_sample(header: str, valid: bool) -> None:
     error = fault("http_error", sample={"percent": 100, "by": "trace"})
-    assert touched(error, request("GET", "/", traceparent=header)) is valid
+    assert is_affected(error, request("GET", "/", traceparent=header)) is valid
 
 
 def test_a_sample_of_clients_and_of_connections() -> None:
     reset = fault("reset_peer", sample={"percent": 50})
     addresses = [f"192.0.2.{number}" for number in range(100)]
-    first, again = ([EngineDriver([reset], address=one).over is Reset for one in addresses] for _ in range(2))
+    first, again = ([EngineDriver([reset], address=address).over is Reset for address in addresses] for _ in range(2))
     assert first == again
     assert 30 < sum(first) < 70
     assert reset.effect.report() == {
@@ -117,5 +117,5 @@ def test_a_sample_of_clients_and_of_connections() -> None:
         "connections": 2 * sum(first),
         "control": 200 - 2 * sum(first),
     }
-    each = fault("reset_peer", sample={"percent": 50, "by": "connection"})
-    assert 30 < sum(EngineDriver([each]).over is Reset for _ in range(100)) < 70
+    per_connection = fault("reset_peer", sample={"percent": 50, "by": "connection"})
+    assert 30 < sum(EngineDriver([per_connection]).over is Reset for _ in range(100)) < 70

@@ -1,4 +1,4 @@
-"""Faults that change HTTP messages, by events: no socket, its own clock, arbitrary cuts."""
+"""Tests of faults that modify HTTP messages, in the sans-I/O engine with arbitrary chunk boundaries."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, pars
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 
-# ---- messages that are changed
+# ---- Modified messages
 
 
 def test_headers_are_set_and_removed() -> None:
@@ -35,7 +35,7 @@ def test_headers_are_set_and_removed() -> None:
     assert change.effect.report() == {"touched": 1, "responses": 1}
 
 
-def test_headers_that_are_so_already_are_not_touched() -> None:
+def test_headers_that_already_match_count_as_unaffected() -> None:
     change = fault("http_modify", setHeaders={"Server": "nginx"}, removeHeaders=["Cookie"])
     exchange(EngineDriver([change]), reply=response(BODY, "Server: nginx"))
     assert change.effect.report() == {"touched": 0, "passed": 1}
@@ -51,23 +51,23 @@ def test_requests_are_changed() -> None:
 
 
 def test_a_body_is_replaced() -> None:
-    other = fault("http_modify", body="{}", setHeaders={"Content-Type": "application/json"})
-    driver = EngineDriver([other])
+    replacement = fault("http_modify", body="{}", setHeaders={"Content-Type": "application/json"})
+    driver = EngineDriver([replacement])
     for reply in (response(BODY, "Content-Encoding: gzip", "Content-Type: text/html"), chunked(BODY)):
         status, headers, body, rest = parse_response(exchange(driver, reply=reply))
         assert (status, body, rest) == (200, b"{}", b"")
         assert headers["content-type"] == "application/json"
         assert "content-encoding" not in headers
-    assert other.effect.report() == {"touched": 2, "responses": 2}
+    assert replacement.effect.report() == {"touched": 2, "responses": 2}
     assert parse_response(driver.sent[DOWNSTREAM])[2] == b"{}"
 
 
 @pytest.mark.parametrize("reply", [response(), chunked(BODY), response(BODY, "Content-Type: text/html")])
-@pytest.mark.parametrize("more", [{}, {"setHeaders": {"Content-Type": "text/html"}}])
-def test_a_body_that_is_the_same_is_not_replaced(reply: bytes, more: dict[str, object]) -> None:
-    same = fault("http_modify", body=BODY.decode(), **more)
+@pytest.mark.parametrize("parameters", [{}, {"setHeaders": {"Content-Type": "text/html"}}])
+def test_a_body_that_is_the_same_is_not_replaced(reply: bytes, parameters: dict[str, object]) -> None:
+    same = fault("http_modify", body=BODY.decode(), **parameters)
     assert parse_response(exchange(EngineDriver([same]), reply=reply))[2] == BODY
-    changed = bool(more) and b"text/html" not in reply
+    changed = bool(parameters) and b"text/html" not in reply
     assert same.effect.report() == ({"touched": 1, "responses": 1} if changed else {"touched": 0, "passed": 1})
     for body in BODY[:-1], BODY + b"x":
         longer = fault("http_modify", body=body.decode())
@@ -75,10 +75,12 @@ def test_a_body_that_is_the_same_is_not_replaced(reply: bytes, more: dict[str, o
         assert longer.effect.report() == {"touched": 1, "responses": 1}
 
 
-SAID_TWICE = response().replace(b"Content-Length: %d" % len(BODY), b"Content-Length: %d, %d" % (len(BODY), len(BODY)))
+REPEATED_LENGTH_RESPONSE = response().replace(
+    b"Content-Length: %d" % len(BODY), b"Content-Length: %d, %d" % (len(BODY), len(BODY))
+)
 
 
-@pytest.mark.parametrize("reply", [response(), chunked(BODY), SAID_TWICE])
+@pytest.mark.parametrize("reply", [response(), chunked(BODY), REPEATED_LENGTH_RESPONSE])
 def test_a_response_looks_complete_but_is_short(reply: bytes) -> None:
     driver = EngineDriver([fault("http_modify", keepBytes=17)])
     for _ in range(3):
@@ -89,49 +91,51 @@ def test_a_response_looks_complete_but_is_short(reply: bytes) -> None:
     assert short.effect.report() == {"touched": 0, "passed": 1}
 
 
-@pytest.mark.parametrize(("ending", "how"), [("reset", Reset), ("close", Close)])
-def test_a_response_breaks_off(ending: str, how: type) -> None:
+@pytest.mark.parametrize(("ending", "close_command"), [("reset", Reset), ("close", Close)])
+def test_a_response_breaks_off(ending: str, close_command: type) -> None:
     broken = fault("http_abort", afterBytes=50, ending=ending)
     driver = EngineDriver([broken])
-    got = exchange(driver)
-    assert got == response()[: -len(BODY) + 50]
-    assert driver.over is how
+    received = exchange(driver)
+    assert received == response()[: -len(BODY) + 50]
+    assert driver.over is close_command
     assert broken.effect.report() == {"touched": 1, "responses": 1}
     chunks = EngineDriver([fault("http_abort", afterBytes=50, ending=ending)])
     exchange(chunks, reply=chunked(BODY))
-    assert chunks.over is how
+    assert chunks.over is close_command
     assert not chunks.sent[DOWNSTREAM].endswith(b"0\r\n\r\n")
-    whole = fault("http_abort", afterBytes=len(BODY), ending=ending)
-    assert exchange(EngineDriver([whole])) == response()
-    assert whole.effect.report() == {"touched": 0, "passed": 1}
+    too_late = fault("http_abort", afterBytes=len(BODY), ending=ending)
+    assert exchange(EngineDriver([too_late])) == response()
+    assert too_late.effect.report() == {"touched": 0, "passed": 1}
 
 
 EVENTS = [b"data: %d\n\n" % number for number in range(9)]
 STREAM = chunked(b"".join(EVENTS)).replace(b"\r\n\r\n", b"\r\nContent-Type: text/event-stream\r\n\r\n", 1)
 
 
-def stream(driver: EngineDriver, places: Sequence[int] = ()) -> bytes:
-    """The events that the client gets of a stream that comes in these pieces."""
+def receive_events(driver: EngineDriver, offsets: Sequence[int] = ()) -> bytes:
+    """Return the events that the client receives when the stream is split at these offsets."""
     driver.client(GET)
-    for piece in split_at(STREAM, places):
+    for piece in split_at(STREAM, offsets):
         if driver.over is None:
             driver.service(piece)
     body = driver.sent[DOWNSTREAM].partition(b"\r\n\r\n")[2]
     return b"".join(body.split(b"\r\n")[1::2])
 
 
-@pytest.mark.parametrize(("ending", "how"), [("reset", Reset), ("close", Close), ("complete", None), ("stall", None)])
-@given(places=st.lists(st.integers(0, len(STREAM)), max_size=9))
-def test_a_stream_ends_after_some_events(ending: str, how: type | None, places: list[int]) -> None:
-    part = fault("http_abort", afterEvents=3, afterBytes=4, ending=ending)
-    driver = EngineDriver([part])
-    got = stream(driver, places)
-    assert got.startswith(b"".join(EVENTS[:3]))
-    assert not got.startswith(b"".join(EVENTS[:4]))
-    assert ending == "stall" or got == b"".join(EVENTS[:3]) + EVENTS[3][:4]
-    assert driver.over is how
+@pytest.mark.parametrize(
+    ("ending", "close_command"), [("reset", Reset), ("close", Close), ("complete", None), ("stall", None)]
+)
+@given(offsets=st.lists(st.integers(0, len(STREAM)), max_size=9))
+def test_a_stream_ends_after_some_events(ending: str, close_command: type | None, offsets: list[int]) -> None:
+    abort = fault("http_abort", afterEvents=3, afterBytes=4, ending=ending)
+    driver = EngineDriver([abort])
+    received = receive_events(driver, offsets)
+    assert received.startswith(b"".join(EVENTS[:3]))
+    assert not received.startswith(b"".join(EVENTS[:4]))
+    assert ending == "stall" or received == b"".join(EVENTS[:3]) + EVENTS[3][:4]
+    assert driver.over is close_command
     assert driver.sent[DOWNSTREAM].endswith(b"0\r\n\r\n") == (ending == "complete")
-    assert part.effect.report() == {"touched": 1, "responses": 1}
+    assert abort.effect.report() == {"touched": 1, "responses": 1}
     if ending == "stall":
         driver.set_faults()
         assert driver.sent[DOWNSTREAM] == STREAM
@@ -154,10 +158,10 @@ def test_each_event_of_a_stream_is_late(size: int) -> None:
     assert slow.effect.report()["touched"] == 1
 
 
-def test_what_is_no_stream_of_events_passes() -> None:
-    other = fault("http_abort", afterEvents=1)
-    assert exchange(EngineDriver([other]), reply=response(b"a\n\nb\n\n")) == response(b"a\n\nb\n\n")
-    assert other.effect.report() == {"touched": 0, "unmatched": 1}
+def test_a_response_that_is_not_an_event_stream_passes() -> None:
+    abort = fault("http_abort", afterEvents=1)
+    assert exchange(EngineDriver([abort]), reply=response(b"a\n\nb\n\n")) == response(b"a\n\nb\n\n")
+    assert abort.effect.report() == {"touched": 0, "unmatched": 1}
 
 
 def test_an_error_has_headers() -> None:
@@ -171,10 +175,10 @@ def test_a_body_is_damaged_but_still_http(reply: bytes) -> None:
     damage = fault("http_modify", corruptRate=0.1)
     driver = EngineDriver([damage])
     _, _, body, rest = parse_response(exchange(driver, reply=reply))
-    wrong = sum(a != b for a, b in zip(body, BODY, strict=True))
+    changed_bytes = sum(a != b for a, b in zip(body, BODY, strict=True))
     assert rest == b""
     assert body[0] != BODY[0], "at least one byte"
-    assert 10 < wrong < 60
+    assert 10 < changed_bytes < 60
     assert damage.effect.report() == {"touched": 1, "responses": 1}
 
 
@@ -182,14 +186,18 @@ def test_a_request_is_damaged() -> None:
     driver = EngineDriver([fault("http_modify", corruptRate=0, direction="upstream")])
     sent = request("POST", "/", b"hello", chunked=True)
     driver.client(sent)
-    got = driver.sent[UPSTREAM]
-    assert sum(a != b for a, b in zip(got, sent, strict=True)) == 1 if len(got) == len(sent) else b"chunked" in got
+    received = driver.sent[UPSTREAM]
+    assert (
+        sum(a != b for a, b in zip(received, sent, strict=True)) == 1
+        if len(received) == len(sent)
+        else b"chunked" in received
+    )
 
 
-def test_what_an_ended_fault_has_begun_is_brought_to_its_end() -> None:
-    """The head has told the client another length: the body must keep to it."""
-    other = fault("http_modify", body="new")
-    driver = EngineDriver([other])
+def test_a_modification_in_progress_is_completed_after_its_fault_ends() -> None:
+    """The head has already announced the new length, so the body must match it."""
+    replacement = fault("http_modify", body="new")
+    driver = EngineDriver([replacement])
     driver.client(GET)
     reply = response()
     driver.service(reply[:-100])
@@ -221,8 +229,8 @@ def test_two_faults_change_one_message() -> None:
         assert (len(body), rest) == (int(headers["content-length"]), b"")
 
 
-# ---- whatever comes
-DEEDS = (
+# ---- Arbitrary combinations of faults
+FAULT_CHOICES = (
     ("http_modify", {"setHeaders": {"A": "b"}}),
     ("http_modify", {"body": "new"}),
     ("http_modify", {"keepBytes": 5}),
@@ -242,25 +250,27 @@ MESSAGES = st.lists(
     min_size=1,
     max_size=5,
 )
-PLACES = st.lists(st.integers(0, 3_000), max_size=12)
+SPLIT_OFFSETS = st.lists(st.integers(0, 3_000), max_size=12)
 
 
-@given(st.lists(st.sampled_from(DEEDS), max_size=3), MESSAGES, PLACES, PLACES, st.integers(0, 99))
+@given(st.lists(st.sampled_from(FAULT_CHOICES), max_size=3), MESSAGES, SPLIT_OFFSETS, SPLIT_OFFSETS, st.integers(0, 99))
 @settings(max_examples=200, deadline=None)
-def test_every_request_gets_one_whole_response_whatever_is_done_to_it(deeds, messages, up, down, seed) -> None:
-    driver = EngineDriver([fault(kind, seed, probability=0.6, **parameters) for kind, parameters in deeds])
+def test_every_request_gets_one_complete_response_under_any_faults(faults, messages, up, down, seed) -> None:
+    driver = EngineDriver([fault(kind, seed, probability=0.6, **parameters) for kind, parameters in faults])
     for piece in split_at(b"".join(sent for sent, _ in messages), up):
         driver.client(piece)
         driver.advance(0.01)
     driver.advance(1)
     served = 0
-    while (asked := [line for line in driver.sent[UPSTREAM].split(b"\r\n") if line.endswith(b" HTTP/1.1")])[served:]:
-        answers = [
+    while (request_lines := [line for line in driver.sent[UPSTREAM].split(b"\r\n") if line.endswith(b" HTTP/1.1")])[
+        served:
+    ]:
+        replies = [
             reply.partition(b"\r\n\r\n")[0] + b"\r\n\r\n" if b"HEAD" in line else reply
-            for line, (_, reply) in list(zip(asked, messages, strict=False))[served:]
+            for line, (_, reply) in list(zip(request_lines, messages, strict=False))[served:]
         ]
-        served = len(asked)
-        for piece in split_at(b"".join(answers), down):
+        served = len(request_lines)
+        for piece in split_at(b"".join(replies), down):
             driver.service(piece)
             driver.advance(0.01)
         driver.advance(1)

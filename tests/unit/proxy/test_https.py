@@ -1,4 +1,4 @@
-"""A proxy before a service that speaks TLS, as services outside do."""
+"""Tests of a proxy whose upstream uses TLS, as external services do."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.support.tls.server_certificates import write_certificate
 from tests.support.waiting import until
 
 
-class World:
-    """A service, and a proxy before it."""
+class HttpsProxy:
+    """An HTTPS service with a proxy in front of it."""
 
     def __init__(self, plane: DataPlane, service: HostEchoService, port: int, listen: tuple[str, int]) -> None:
         self.plane = plane
@@ -32,24 +32,24 @@ class World:
         self.port = port
         self.listen = listen
 
-    async def ask(self, *, times: int = 1) -> list[bytes]:
-        """The answers to requests on one connection; b"" if it was closed."""
+    async def get(self, *, times: int = 1) -> list[bytes]:
+        """Return the responses to requests on one connection, or b"" once it is closed."""
         reader, writer = await asyncio.open_connection(*self.listen)
-        found = []
+        responses = []
         for _ in range(times):
             writer.write(b"GET /charges HTTP/1.1\r\nHost: 127.0.0.1:19443\r\n\r\n")
             async with asyncio.timeout(10):
                 head = await reader.read(4096)
-            found.append(head)
+            responses.append(head)
         writer.close()
-        return found
+        return responses
 
 
 @asynccontextmanager
-async def world(
+async def https_proxy(
     folder: Path, *, name: str = "localhost", trusted: bool = True, ends_tls: bool = False
-) -> AsyncIterator[World]:
-    """`name` is that of the service's certificate."""
+) -> AsyncIterator[HttpsProxy]:
+    """Run the service, with a certificate for `name`, and its proxy."""
     certificate, key = write_certificate(folder, name)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
@@ -60,51 +60,51 @@ async def world(
     server = await asyncio.start_server(service.answer, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
     listen = sock.getsockname()
-    own = (certificate, key) if ends_tls else ("", "")
+    proxy_credentials = (certificate, key) if ends_tls else ("", "")
     upstream = f"https://localhost:{port}"
     ca = certificate if trusted else ""
-    spec = ProxySpec("pay", f"127.0.0.1:{listen[1]}", upstream, *own, ca=ca)
+    spec = ProxySpec("pay", f"127.0.0.1:{listen[1]}", upstream, *proxy_credentials, ca=ca)
     await plane.add_proxy(spec, sock)
     try:
-        yield World(plane, service, port, listen)
+        yield HttpsProxy(plane, service, port, listen)
     finally:
         await plane.stop()
         server.close()
 
 
-def test_the_service_is_asked_by_its_own_name(tmp_path: Path) -> None:
+def test_the_host_header_is_rewritten_to_the_name_of_the_service(tmp_path: Path) -> None:
     async def check() -> None:
-        async with world(tmp_path) as made:
-            for answer in await made.ask(times=3):
-                assert answer.endswith(b"Host: localhost:%d http/1.1" % made.port)
-            await until(lambda: made.service.open == 0)  # a client that has left leaves no connection
-            assert made.plane.stats()["pay"].requests == 3
+        async with https_proxy(tmp_path) as proxy:
+            for response in await proxy.get(times=3):
+                assert response.endswith(b"Host: localhost:%d http/1.1" % proxy.port)
+            await until(lambda: proxy.service.open == 0)  # No connection remains after the client has left.
+            assert proxy.plane.stats()["pay"].requests == 3
 
     run_in_proxy_loop(check())
 
 
-def test_faults_of_http_work_there(tmp_path: Path) -> None:
+def test_http_faults_work_with_an_https_upstream(tmp_path: Path) -> None:
     async def check() -> None:
-        async with world(tmp_path) as made:
-            made.plane.extend_lease(SystemClock().boot() + 60)
+        async with https_proxy(tmp_path) as proxy:
+            proxy.plane.extend_lease(SystemClock().boot() + 60)
             parameters = {"statusCode": 503}
-            made.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
-            assert (await made.ask())[0].startswith(b"HTTP/1.1 503")
-            made.plane.revert(["a#0@pay"])
-            assert (await made.ask())[0].startswith(b"HTTP/1.1 200")
+            proxy.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
+            assert (await proxy.get())[0].startswith(b"HTTP/1.1 503")
+            proxy.plane.revert(["a#0@pay"])
+            assert (await proxy.get())[0].startswith(b"HTTP/1.1 200")
 
     run_in_proxy_loop(check())
 
 
 @pytest.mark.parametrize(("name", "trusted"), [("other.test", True), ("localhost", False)])
-def test_a_service_that_does_not_prove_its_name_gets_nothing(
+def test_a_service_with_an_invalid_certificate_gets_no_request(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, name: str, trusted: bool
 ) -> None:
     async def check() -> None:
-        async with world(tmp_path, name=name, trusted=trusted) as made:
-            assert await made.ask() == [b""]
-            assert await made.ask() == [b""]
-            assert made.plane.stats()["pay"].upstream_errors == 2
+        async with https_proxy(tmp_path, name=name, trusted=trusted) as proxy:
+            assert await proxy.get() == [b""]
+            assert await proxy.get() == [b""]
+            assert proxy.plane.stats()["pay"].upstream_errors == 2
 
     with caplog.at_level(logging.WARNING):
         run_in_proxy_loop(check())
@@ -112,9 +112,9 @@ def test_a_service_that_does_not_prove_its_name_gets_nothing(
 
 
 def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(tmp_path: Path) -> None:
-    async def ask(made: World, trusted: str | None) -> bytes:
+    async def get_over_tls(proxy: HttpsProxy, trusted: str | None) -> bytes:
         context = ssl.create_default_context(cafile=trusted)
-        reader, writer = await asyncio.open_connection(*made.listen, ssl=context, server_hostname="localhost")
+        reader, writer = await asyncio.open_connection(*proxy.listen, ssl=context, server_hostname="localhost")
         writer.write(b"GET /charges HTTP/1.1\r\nHost: api.pay.test\r\n\r\n")
         try:
             return await reader.read(4096)
@@ -122,17 +122,17 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
             writer.close()
 
     async def check() -> None:
-        async with world(tmp_path, ends_tls=True) as made:
-            assert b"Host: api.pay.test" in await ask(made, str(tmp_path / "tls.crt"))
-            made.plane.extend_lease(SystemClock().boot() + 60)
+        async with https_proxy(tmp_path, ends_tls=True) as proxy:
+            assert b"Host: api.pay.test" in await get_over_tls(proxy, str(tmp_path / "tls.crt"))
+            proxy.plane.extend_lease(SystemClock().boot() + 60)
             for host, status in (("other.test", b"200"), ("*host", b"503")):
                 parameters = {"statusCode": 503, "match": {"host": [host]}}
-                made.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
-                assert (await ask(made, str(tmp_path / "tls.crt"))).startswith(b"HTTP/1.1 " + status)
+                proxy.plane.inject(FaultSpec("a#0@pay", "http_error", "pay", parameters, 1, SystemClock().boot() + 60))
+                assert (await get_over_tls(proxy, str(tmp_path / "tls.crt"))).startswith(b"HTTP/1.1 " + status)
             with pytest.raises(ssl.SSLCertVerificationError):
-                await ask(made, None)
-            await until(lambda: made.plane.stats()["pay"].distrusted == 1)
-            effect = made.plane.revert(["a#0@pay"])["a#0@pay"]
+                await get_over_tls(proxy, None)
+            await until(lambda: proxy.plane.stats()["pay"].distrusted == 1)
+            effect = proxy.plane.revert(["a#0@pay"])["a#0@pay"]
             assert explain_no_effect(FAULTS["http_error"], "proxy:pay", effect) == (
                 "clients refused the certificate of the proxy 1 time"
             )

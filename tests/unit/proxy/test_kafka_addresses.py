@@ -1,4 +1,4 @@
-"""Of all that a broker says, exactly the announced addresses change, in every version and however the bytes are cut."""
+"""Tests that only the addresses in a broker's responses are rewritten, in every version and any chunking."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tests.support.protocols.chunking import random_chunks
 from tests.support.protocols.kafka_wire import BROKERS, MESSAGE_CLASSES, answer, decode_frame, request, versions
 
 
-def through(asked: bytes, said: bytes, seed: int = 0) -> bytes:
-    chance = random.Random(seed)
+def rewrite(requests: bytes, responses: bytes, seed: int = 0) -> bytes:
+    rng = random.Random(seed)
     rewriter = KafkaAddressRewriter(proxied_address, pytest.fail)
-    for piece in random_chunks(asked, chance):
+    for piece in random_chunks(requests, rng):
         rewriter.on_client_data(piece)
-    return b"".join(map(rewriter.on_server_data, random_chunks(said, chance)))
+    return b"".join(map(rewriter.on_server_data, random_chunks(responses, rng)))
 
 
 @pytest.mark.parametrize("kind", sorted(MESSAGE_CLASSES))
@@ -27,53 +27,53 @@ def test_every_announced_address_changes(kind: str) -> None:
     assert APIS[MESSAGE_CLASSES[kind][0].API_KEY].max_version >= versions(kind)[-1] or pytest.skip(
         "the library knows later versions"
     )
-    asked = said = wanted = b""
+    requests = responses = expected = b""
     for version in versions(kind):
-        for more in ({}, {"node_endpoints": True}, {"node_endpoints": True, "rack": "a", "current_leader": True}):
-            number = len(asked)
-            asked += request("Produce", 9, -1, acks=0) + request(kind, version, number)
-            said += answer(kind, version, number, **more)
-            wanted += answer(kind, version, number, servers=list(map(proxied_address, BROKERS)), **more)
-    assert through(asked, said) == wanted
-    assert (said != wanted) == (kind in ("Metadata", "FindCoordinator", "DescribeCluster", "Produce", "Fetch"))
+        for fields in ({}, {"node_endpoints": True}, {"node_endpoints": True, "rack": "a", "current_leader": True}):
+            number = len(requests)
+            requests += request("Produce", 9, -1, acks=0) + request(kind, version, number)
+            responses += answer(kind, version, number, **fields)
+            expected += answer(kind, version, number, servers=list(map(proxied_address, BROKERS)), **fields)
+    assert rewrite(requests, responses) == expected
+    assert (responses != expected) == (kind in ("Metadata", "FindCoordinator", "DescribeCluster", "Produce", "Fetch"))
 
 
 @pytest.mark.parametrize("leaders", [False, True])
-def test_a_large_answer_is_not_held(leaders: bool) -> None:
-    """The leaders at its end are hidden, as its length is on its way by then."""
+def test_a_large_response_is_not_buffered(leaders: bool) -> None:
+    """The leader addresses at its end are hidden, because the response's length has already been sent."""
     rewriter = KafkaAddressRewriter(proxied_address, pytest.fail)
     rewriter.on_client_data(request("Fetch", 16))
-    said = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders)
-    got = b""
-    for at in range(0, len(said), 7000):
-        got += rewriter.on_server_data(said[at : at + 7000])
-        assert at - len(got) < 70_000
-    assert len(got) == len(said)
-    assert sum(one != other for one, other in zip(got, said, strict=True)) == leaders
-    assert not MESSAGE_CLASSES["Fetch"][1].decode(got, version=16, header=True, framed=True).node_endpoints
+    responses = answer("Fetch", 16, records=bytes(range(256)) * 400, node_endpoints=leaders)
+    rewritten = b""
+    for offset in range(0, len(responses), 7000):
+        rewritten += rewriter.on_server_data(responses[offset : offset + 7000])
+        assert offset - len(rewritten) < 70_000
+    assert len(rewritten) == len(responses)
+    assert sum(new_byte != old_byte for new_byte, old_byte in zip(rewritten, responses, strict=True)) == leaders
+    assert not MESSAGE_CLASSES["Fetch"][1].decode(rewritten, version=16, header=True, framed=True).node_endpoints
 
 
 def test_clients_are_offered_no_version_that_cannot_be_read() -> None:
-    said = answer("ApiVersions", 3, api_key=FETCH.key, max_version=FETCH.max_version + 1)
-    got = decode_frame(MESSAGE_CLASSES["ApiVersions"][1], 3, through(request("ApiVersions", 3), said))
-    assert {one["max_version"] for one in got["api_keys"]} == {FETCH.max_version}
+    responses = answer("ApiVersions", 3, api_key=FETCH.key, max_version=FETCH.max_version + 1)
+    rewritten = decode_frame(MESSAGE_CLASSES["ApiVersions"][1], 3, rewrite(request("ApiVersions", 3), responses))
+    assert {api["max_version"] for api in rewritten["api_keys"]} == {FETCH.max_version}
 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_damaged_bytes_pass_and_break_nothing(seed: int) -> None:
-    """Where no address is found, every byte arrives."""
-    chance = random.Random(seed)
+    """Every byte arrives unless an address was rewritten."""
+    rng = random.Random(seed)
     kind = sorted(MESSAGE_CLASSES)[seed % len(MESSAGE_CLASSES)]
-    version = chance.choice(versions(kind))
-    true = request(kind, version), answer(kind, version, node_endpoints=True)
+    version = rng.choice(versions(kind))
+    messages = request(kind, version), answer(kind, version, node_endpoints=True)
     for _ in range(60):
         moved: list[HostPort] = []
         rewriter = KafkaAddressRewriter(lambda server, moved=moved: moved.append(server) or server, lambda _: None)
-        both = [bytearray(one * 2) for one in true]
-        for data in chance.choices(both, k=3):
-            at = chance.randrange(min(len(data), chance.choice((40, 4000))))
-            data[at : at + 1] = chance.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))
-        for piece in random_chunks(bytes(both[0]), chance):
+        damaged = [bytearray(message * 2) for message in messages]
+        for data in rng.choices(damaged, k=3):
+            offset = rng.randrange(min(len(data), rng.choice((40, 4000))))
+            data[offset : offset + 1] = rng.choice((b"", b"\0", b"\xff", b"\xff" * 9, b"\x7f\xff\xff\xff"))
+        for piece in random_chunks(bytes(damaged[0]), rng):
             rewriter.on_client_data(piece)
-        got = b"".join(map(rewriter.on_server_data, random_chunks(bytes(both[1]), chance))) + rewriter.flush()
-        assert moved or got == both[1] or kind == "ApiVersions"
+        rewritten = b"".join(map(rewriter.on_server_data, random_chunks(bytes(damaged[1]), rng))) + rewriter.flush()
+        assert moved or rewritten == damaged[1] or kind == "ApiVersions"

@@ -1,4 +1,4 @@
-"""Two leases in one table: each ends what stands under it, and nothing else."""
+"""Tests that each of the fault table's two leases ends only its own faults."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def spec(run: str, end: float, lease: str) -> FaultSpec:
     return FaultSpec(run, "latency", "web", {"latencyMs": 5.0}, 1, end, lease=lease)
 
 
-def test_each_lease_ends_what_stands_under_it() -> None:
+def test_each_lease_ends_only_its_own_faults() -> None:
     changes: list[str] = []
     table = FaultTable(FAULTS, changes.append)
     assert table.next_expiry == math.inf
@@ -36,7 +36,7 @@ def test_each_lease_ends_what_stands_under_it() -> None:
     assert len(changes) == 4
 
 
-def test_of_a_whole_table_only_that_is_refused_whose_lease_has_ended() -> None:
+def test_replacing_the_table_refuses_only_faults_with_an_expired_lease() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
     refused = table.replace_all([spec("run", 99.0, NODE_LEASE), spec("own", 103.0, MAIN_LEASE)], ["web"], 100.0)
     assert list(refused) == ["run"]

@@ -1,4 +1,4 @@
-"""A proxy with as many connections as it takes: one more is refused, and it serves again as soon as one has gone."""
+"""Tests that a proxy refuses connections at its limit and serves again once connections close."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Client:
-    """Connects to one proxy, by TLS if that ends it."""
+    """A client of one proxy, which uses TLS if the proxy terminates it."""
 
     def __init__(self, port: int, certificate: str) -> None:
         self.port = port
@@ -33,8 +33,8 @@ class Client:
         name = "shop.test" if self.tls else None
         return await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=name)
 
-    async def served(self) -> Stream | None:
-        """A connection that works; None if it was closed."""
+    async def try_connect(self) -> Stream | None:
+        """Return a working connection, or None if the proxy closed it."""
         with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
             reader, writer = await self.connect()
             try:
@@ -46,7 +46,7 @@ class Client:
         return None
 
 
-async def _filled(certificate: str, key: str) -> None:
+async def _fill_and_drain(certificate: str, key: str) -> None:
     service = await asyncio.start_server(echo, "127.0.0.1", 0)
     plane = DataPlane(SystemClock())
     sock = listen_on("127.0.0.1:0")
@@ -55,19 +55,20 @@ async def _filled(certificate: str, key: str) -> None:
     await plane.add_proxy(ProxySpec("web", f"127.0.0.1:{port}", upstream, certificate, key), sock)
     client = Client(port, certificate)
     async with asyncio.timeout(20):
-        streams = [await client.served() for _ in range(limits.MAX_PROXY_CONNECTIONS)]
+        streams = [await client.try_connect() for _ in range(limits.MAX_PROXY_CONNECTIONS)]
         assert None not in streams
         for _ in range(3):
-            assert await client.served() is None, "one is too many"
+            assert await client.try_connect() is None, "the limit is reached"
         for _, writer in filter(None, streams):
             writer.transport.abort()
-        while (again := await client.served()) is None:  # until it has seen that they are gone
+        # Retry until the proxy has noticed the closed connections.
+        while (new_stream := await client.try_connect()) is None:
             pass
-        again[1].transport.abort()
+        new_stream[1].transport.abort()
     await plane.stop()
     service.close()
     await asyncio.wait(asyncio.all_tasks() - {cast(asyncio.Task[None], asyncio.current_task())}, timeout=10)
-    await asyncio.sleep(0.01)  # the service's transports close a turn after its tasks
+    await asyncio.sleep(0.01)  # The service's transports close one loop iteration after its tasks end.
 
 
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
@@ -78,4 +79,4 @@ def test_a_proxy_that_was_full_serves_again(
     monkeypatch.setattr(limits, "MAX_PROXY_CONNECTIONS", 4)
     certificate, key = write_certificate(tmp_path) if secure else ("", "")
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
-        runner.run(_filled(certificate, key))
+        runner.run(_fill_and_drain(certificate, key))

@@ -1,4 +1,4 @@
-"""Errors of MySQL by events: each command has one answer, however the bytes are cut and whenever a fault comes."""
+"""Tests of injected MySQL errors: each command gets one response, in any chunking and whenever a fault starts."""
 
 from __future__ import annotations
 
@@ -15,49 +15,49 @@ from tests.support.proxy.engine_driver import fault
 READ_ONLY = b"The MariaDB server is running with the --read-only option"
 
 
-def packets(data: bytes) -> list[tuple[int, bytes]]:
-    found = []
-    at = 0
-    while at + 4 <= len(data):
-        size = 4 + int.from_bytes(data[at : at + 3], "little")
-        found.append((data[at + 3], data[at + 4 : at + size]))
-        at += size
-    return found
+def split_packets(data: bytes) -> list[tuple[int, bytes]]:
+    packets = []
+    offset = 0
+    while offset + 4 <= len(data):
+        size = 4 + int.from_bytes(data[offset : offset + 3], "little")
+        packets.append((data[offset + 3], data[offset + 4 : offset + size]))
+        offset += size
+    return packets
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_each_statement_is_done_or_refused(seed: int) -> None:
-    chance = random.Random(seed)
+def test_each_statement_is_executed_or_refused(seed: int) -> None:
+    rng = random.Random(seed)
     driver = mysql_connection()
-    on = False
+    is_active = False
     prepared = 0
     for number in range(60):
-        if chance.random() < 0.2:
-            on = not on
-            driver.set_faults(*([fault("mysql_error", seed=seed, probability=0.7)] if on else []))
-        text = b"%s %d" % (chance.choice([b"select", b"insert"]), number)
-        said = [b"\x03" + text]
-        if chance.random() < 0.4:
+        if rng.random() < 0.2:
+            is_active = not is_active
+            driver.set_faults(*([fault("mysql_error", seed=seed, probability=0.7)] if is_active else []))
+        text = b"%s %d" % (rng.choice([b"select", b"insert"]), number)
+        commands = [b"\x03" + text]
+        if rng.random() < 0.4:
             prepared += 1
-            said = [b"\x16" + text, b"\x17" + prepared.to_bytes(4, "little") + bytes(5)]
-        for command in said:
+            commands = [b"\x16" + text, b"\x17" + prepared.to_bytes(4, "little") + bytes(5)]
+        for command in commands:
             sent = len(driver.sent[UPSTREAM])
             received = len(driver.sent[DOWNSTREAM])
             data = mysql_packet(0, command)
             while data:
-                size = chance.choice([1, 5, 100])
+                size = rng.choice([1, 5, 100])
                 driver.client(data[:size])
                 data = data[size:]
             if driver.sent[UPSTREAM][sent:]:
-                assert packets(driver.sent[UPSTREAM][sent:]) == [(0, command)]
+                assert split_packets(driver.sent[UPSTREAM][sent:]) == [(0, command)]
                 is_prepared = command[0] == 0x16
-                answer = b"\0" + prepared.to_bytes(4, "little") + bytes(7) if is_prepared else b"\0done " + text
-                driver.service(mysql_packet(1, answer))
-            [(place, found)] = packets(driver.sent[DOWNSTREAM][received:])
-            assert place == 1
-            if found[:1] == b"\xff":
-                assert on
-                assert READ_ONLY in found
+                response = b"\0" + prepared.to_bytes(4, "little") + bytes(7) if is_prepared else b"\0done " + text
+                driver.service(mysql_packet(1, response))
+            [(sequence_id, payload)] = split_packets(driver.sent[DOWNSTREAM][received:])
+            assert sequence_id == 1
+            if payload[:1] == b"\xff":
+                assert is_active
+                assert READ_ONLY in payload
                 assert text.startswith(b"insert")
     assert driver.over is None
 
@@ -67,12 +67,12 @@ def test_a_deadlock_undoes_the_transaction() -> None:
     driver.set_faults(fault("mysql_error", error="deadlock"))
     before = len(driver.sent[UPSTREAM])
     driver.client(mysql_packet(0, b"\x03update a set b = 1"))
-    assert packets(driver.sent[UPSTREAM][before:]) == [(0, b"\x03ROLLBACK")]
+    assert split_packets(driver.sent[UPSTREAM][before:]) == [(0, b"\x03ROLLBACK")]
     driver.service(mysql_packet(1, bytes(7)))
-    assert b"#40001Deadlock found" in packets(driver.sent[DOWNSTREAM])[-1][1]
+    assert b"#40001Deadlock found" in split_packets(driver.sent[DOWNSTREAM])[-1][1]
 
 
-def test_what_is_encrypted_passes_as_it_is() -> None:
+def test_encrypted_traffic_passes_unchanged() -> None:
     driver = mysql_connection("mysql_error", capabilities=0x800)
     driver.client(b"\x16\x03\x01" + b"q" * 100)
     assert driver.sent[UPSTREAM].endswith(b"q" * 100)
@@ -80,9 +80,9 @@ def test_what_is_encrypted_passes_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_no_bytes_do_harm(seed: int) -> None:
-    chance = random.Random(seed)
-    words = [
+def test_arbitrary_bytes_do_not_crash_the_engine(seed: int) -> None:
+    rng = random.Random(seed)
+    fragments = [
         mysql_packet(0, b"\x03insert"),
         mysql_packet(0, b"\x16insert"),
         mysql_packet(1, bytes(9)),
@@ -94,15 +94,15 @@ def test_no_bytes_do_harm(seed: int) -> None:
     for _ in range(200):
         if driver.over is not None:
             break
-        if chance.random() < 0.1:
-            driver.set_faults(*([fault("mysql_error")] if chance.random() < 0.5 else []))
-        data = b"".join(chance.choices(words, k=chance.randint(1, 9)))
-        (driver.client if chance.random() < 0.5 else driver.service)(data)
+        if rng.random() < 0.1:
+            driver.set_faults(*([fault("mysql_error")] if rng.random() < 0.5 else []))
+        data = b"".join(rng.choices(fragments, k=rng.randint(1, 9)))
+        (driver.client if rng.random() < 0.5 else driver.service)(data)
     assert driver.over in (None, Reset, Close)
 
 
 @pytest.mark.parametrize(
-    ("type_", "error", "told"),
+    ("type_", "error", "hint"),
     [
         ("mysql_error", 2013, "use the fault reset_peer"),
         ("mysql_error", "deadlok", "did you mean .?deadlock"),
@@ -111,8 +111,8 @@ def test_no_bytes_do_harm(seed: int) -> None:
         ("redis_error", "READ_ONLY", "did you mean .?readonly"),
     ],
 )
-def test_an_error_that_no_server_sends_is_refused_with_what_is_meant(type_: str, error: object, told: str) -> None:
+def test_an_error_that_no_server_sends_is_refused_with_a_hint(type_: str, error: object, hint: str) -> None:
     head = "apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}"
     step = f"{{name: a, scenario: {type_}, parameters: {{error: {error!r}}}}}"
-    with pytest.raises(InvalidDocument, match=told):
+    with pytest.raises(InvalidDocument, match=hint):
         resolve_experiment(f"{{{head}, spec: {{steps: [{step}]}}}}")

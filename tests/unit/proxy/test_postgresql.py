@@ -1,4 +1,4 @@
-"""Errors of PostgreSQL by events: a client sees them in its own statements only, and never how they are made."""
+"""Tests of injected PostgreSQL errors: a client sees them only for its own statements, with no trace of the proxy."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_each_statement_is_done_or_refused(seed: int) -> None:
-    """However the bytes are cut, and whenever a fault begins and ends."""
-    chance = random.Random(seed)
+def test_each_statement_is_executed_or_refused(seed: int) -> None:
+    """This holds in any chunking, and whenever a fault starts and ends."""
+    rng = random.Random(seed)
     driver = EngineDriver()
     server = FakePostgresqlServer()
     driver.client(STARTUP_MESSAGE)
     driver.service(postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY)
-    greeting = len(driver.sent[DOWNSTREAM])
-    on = False
-    asked = []
+    greeting_length = len(driver.sent[DOWNSTREAM])
+    is_active = False
+    statements = []
     for number in range(50):
-        if chance.random() < 0.2:
-            on = not on
-            driver.set_faults(*([fault("postgresql_error", seed=seed, probability=0.7)] if on else []))
-        text = b"%s %d" % (chance.choice([b"select", b"insert"]), number)
-        asked.append(text)
-        if chance.random() < 0.5:
+        if rng.random() < 0.2:
+            is_active = not is_active
+            driver.set_faults(*([fault("postgresql_error", seed=seed, probability=0.7)] if is_active else []))
+        text = b"%s %d" % (rng.choice([b"select", b"insert"]), number)
+        statements.append(text)
+        if rng.random() < 0.5:
             data = postgresql_message(b"Q", text + b"\0")
         else:
             parse = postgresql_message(b"P", b"s\0" + text + b"\0\0\0")
@@ -46,30 +46,30 @@ def test_each_statement_is_done_or_refused(seed: int) -> None:
                 + postgresql_message(b"S")
             )
         while data:
-            size = chance.choice([1, 6, 100])
+            size = rng.choice([1, 6, 100])
             driver.client(data[:size])
             data = data[size:]
-        said = server.answer(driver.sent[UPSTREAM])
-        while said:
-            size = chance.choice([1, 6, 100, 1000])
-            driver.service(said[:size])
-            said = said[size:]
-    found = split_postgresql_messages(driver.sent[DOWNSTREAM][greeting:])
-    ends = [body for kind, body in found if kind in (b"C", b"E")]
-    assert len(ends) == len(asked)
+        response = server.answer(driver.sent[UPSTREAM])
+        while response:
+            size = rng.choice([1, 6, 100, 1000])
+            driver.service(response[:size])
+            response = response[size:]
+    messages = split_postgresql_messages(driver.sent[DOWNSTREAM][greeting_length:])
+    outcomes = [body for kind, body in messages if kind in (b"C", b"E")]
+    assert len(outcomes) == len(statements)
     assert driver.over is None
     assert b"raftchaos" not in driver.sent[DOWNSTREAM]
-    for text, end in zip(asked, ends, strict=True):
-        if b"C25006" in end:
+    for text, outcome in zip(statements, outcomes, strict=True):
+        if b"C25006" in outcome:
             assert text.startswith(b"insert")
-            assert b"cannot execute INSERT in a read-only transaction" in end
+            assert b"cannot execute INSERT in a read-only transaction" in outcome
             assert text not in server.done
         else:
-            assert end == text + b"\0"
+            assert outcome == text + b"\0"
             assert text in server.done
 
 
-def test_a_session_without_work_ends_when_its_server_does() -> None:
+def test_an_idle_session_ends_on_an_injected_shutdown() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
@@ -78,7 +78,7 @@ def test_a_session_without_work_ends_when_its_server_does() -> None:
     assert driver.shut[DOWNSTREAM]
 
 
-def test_only_what_a_matcher_names_is_refused() -> None:
+def test_only_matching_statements_are_refused() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
@@ -95,7 +95,7 @@ def test_only_what_a_matcher_names_is_refused() -> None:
         assert (b"raftchaos_fault" in driver.sent[UPSTREAM][before:]) == refused, text
 
 
-def test_a_server_that_answers_nothing_does_not_fill_the_memory_with_its_errors() -> None:
+def test_pending_errors_are_bounded_when_the_server_never_answers() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
@@ -104,7 +104,7 @@ def test_a_server_that_answers_nothing_does_not_fill_the_memory_with_its_errors(
     assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.MAX_PIPELINED_REQUESTS
 
 
-def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
+def test_a_comment_longer_than_the_parsed_prefix_is_not_taken_for_sql() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
@@ -113,7 +113,7 @@ def test_a_comment_that_is_longer_than_what_is_read_is_no_statement() -> None:
     assert b"raftchaos_fault" not in driver.sent[UPSTREAM]
 
 
-def test_what_is_encrypted_passes_as_it_is() -> None:
+def test_encrypted_traffic_passes_unchanged() -> None:
     driver = EngineDriver([fault("postgresql_error")])
     driver.client((8).to_bytes(4, "big") + b"\x04\xd2\x16\x2f")
     driver.service(b"S")
@@ -123,10 +123,10 @@ def test_what_is_encrypted_passes_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_no_bytes_do_harm(seed: int) -> None:
-    """They are relayed, or end the connection if an error of ours is due."""
-    chance = random.Random(seed)
-    words = [
+def test_arbitrary_bytes_do_not_crash_the_engine(seed: int) -> None:
+    """The bytes are relayed, or close the connection if an injected error is pending."""
+    rng = random.Random(seed)
+    fragments = [
         READY_FOR_QUERY,
         b"Q",
         b"\0\0\0\5",
@@ -147,15 +147,15 @@ def test_no_bytes_do_harm(seed: int) -> None:
     for _ in range(200):
         if driver.over is not None:
             break
-        if chance.random() < 0.1:
-            driver.set_faults(*([fault("postgresql_error")] if chance.random() < 0.5 else []))
-        data = b"".join(chance.choices(words, k=chance.randint(1, 9)))
-        (driver.client if chance.random() < 0.5 else driver.service)(data)
+        if rng.random() < 0.1:
+            driver.set_faults(*([fault("postgresql_error")] if rng.random() < 0.5 else []))
+        data = b"".join(rng.choices(fragments, k=rng.randint(1, 9)))
+        (driver.client if rng.random() < 0.5 else driver.service)(data)
     assert driver.over in (None, Reset, Close)
 
 
-def test_other_faults_act_on_what_comes_together() -> None:
-    """A delay is drawn for each burst, and not for each row in it."""
+def test_latency_applies_to_each_burst_of_rows() -> None:
+    """A delay is drawn for each burst, not for each row in it."""
     slow = fault("latency", latencyMs=100)
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)

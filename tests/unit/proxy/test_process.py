@@ -1,4 +1,4 @@
-"""The proxy process and its main: start, loss, adoption, and everything that is said between them."""
+"""Tests of how the main process starts, replaces and adopts the proxy process."""
 
 from __future__ import annotations
 
@@ -22,19 +22,20 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, co
 from tests.support.waiting import until
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+@pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGSTOP])
 async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
-    world: ProxyProcessDriver, number: signal.Signals
+    world: ProxyProcessDriver, signal_number: signal.Signals
 ) -> None:
     run = await world.inject("http_error")
     assert (await world.get())[0] == 503
     before = (await world.process.effects())[run]["touched"]
-    old = world.process.pid
-    os.kill(old, number)
+    old_pid = world.process.pid
+    os.kill(old_pid, signal_number)
     await until(lambda: not world.process.ready)
-    reader, writer = await world.connect()  # the port is still there: the connection waits for the next process
+    # The port is still open, so the connection waits for the next process.
+    reader, writer = await world.connect()
     await until(lambda: world.process.ready)
-    assert world.process.pid != old
+    assert world.process.pid != old_pid
     writer.write(request("GET", "/"))
     assert (await read_response(reader))[0] == 503
     assert world.process.restarts == 1
@@ -51,11 +52,11 @@ async def test_faults_of_a_lost_process_count_as_reverted(world: ProxyProcessDri
     assert (await world.get())[0] == 200
 
 
-async def test_a_stop_amid_a_call_ends_the_process_at_once(process: ProxySupervisor) -> None:
+async def test_stopping_during_a_call_ends_the_process_at_once(process: ProxySupervisor) -> None:
     assert process.pid is not None
     os.kill(process.pid, signal.SIGSTOP)
     process.set_lease(boot_time() + 60)
-    await asyncio.sleep(0.05)  # the call that tells it waits for its answer
+    await asyncio.sleep(0.05)  # The call that sets the lease is now waiting for its response.
     stopping = asyncio.create_task(process.stop())
     await asyncio.sleep(0.05)
     os.kill(process.pid, signal.SIGCONT)
@@ -63,7 +64,7 @@ async def test_a_stop_amid_a_call_ends_the_process_at_once(process: ProxySupervi
         await stopping
 
 
-BUSY = """
+BUSY_PROXY_SCRIPT = """
 import sys, time
 from raftchaos.proxy import __main__
 from raftchaos.proxy.control import server
@@ -79,26 +80,22 @@ sys.exit(__main__.main())
 """
 
 
-def listens(path: Path) -> bool:
-    """The file of a socket is there a little earlier."""
-    with socket.socket(socket.AF_UNIX) as asking:
-        return asking.connect_ex(str(path)) == 0
-
-
 async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    child = subprocess.Popen([sys.executable, "-c", BUSY, "--socket", str(socket_path)])  # noqa: ASYNC220
+    child = subprocess.Popen([sys.executable, "-c", BUSY_PROXY_SCRIPT, "--socket", str(socket_path)])  # noqa: ASYNC220
     process = ProxySupervisor(socket_path, SystemClock())
     try:
-        await until(lambda: listens(socket_path))
+        await until(lambda: is_listening(socket_path))
         await process.start()
         assert process.pid == child.pid
         assert ProxyClient.call.__kwdefaults__ is not None
         monkeypatch.setitem(ProxyClient.call.__kwdefaults__, "timeout", 0.2)
         monkeypatch.setattr(limits, "CONTROL_PING_INTERVAL", 0.05)
-        looks = []
-        hangs = ProxyProcessHandle.is_hung
-        monkeypatch.setattr(ProxyProcessHandle, "is_hung", lambda child, used: looks.append(used) or hangs(child, used))
-        await until(lambda: len(looks) >= 2)
+        checks = []
+        is_hung = ProxyProcessHandle.is_hung
+        monkeypatch.setattr(
+            ProxyProcessHandle, "is_hung", lambda child, cpu_used: checks.append(cpu_used) or is_hung(child, cpu_used)
+        )
+        await until(lambda: len(checks) >= 2)
         assert (process.pid, process.restarts) == (child.pid, 0)
     finally:
         await process.stop()
@@ -106,65 +103,66 @@ async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeyp
         child.wait()
 
 
-async def test_main_dies_and_the_next_one_adopts(socket_path: Path, tmp_path: Path) -> None:
-    """The proxy goes on relaying, keeps its ports, and what the dead main wanted is off under the next."""
+async def test_a_new_main_process_adopts_the_running_proxy(socket_path: Path, tmp_path: Path) -> None:
+    """The proxy keeps relaying and keeps its ports. The next main process reverts its predecessor's faults."""
     first = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
     await first.start()
-    async with ProxyProcessDriver.open(first) as world:
-        run = await world.inject("http_error")
-        reader, writer = await world.connect()
+    async with ProxyProcessDriver.open(first) as driver:
+        run = await driver.inject("http_error")
+        reader, writer = await driver.connect()
         pid = first.pid
         await first.stop(shutdown=False)
-        for sock in world.sockets.values():
+        for sock in driver.sockets.values():
             sock.close()
         writer.write(request("GET", "/"))
-        assert (await read_response(reader))[0] == 503, "it goes on without main"
-        world.process = second = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
+        assert (await read_response(reader))[0] == 503, "the proxy keeps working without a main process"
+        driver.process = second = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
         await second.start()
         assert second.pid == pid
         assert set(await second.proxies()) == {"web", "echo"}
-        taken = await second.take_sockets()
-        assert taken["web"].getsockname()[1] == world.ports["web"]
+        sockets = await second.take_sockets()
+        assert sockets["web"].getsockname()[1] == driver.ports["web"]
         for name, spec in (await second.proxies()).items():
-            await second.add_proxy(ProxySpec(name, spec.listen, spec.upstream), taken[name])
+            await second.add_proxy(ProxySpec(name, spec.listen, spec.upstream), sockets[name])
         writer.write(request("GET", "/"))
         assert (await read_response(reader))[0] == 200
         assert (await second.effects())[run]["touched"] == 1
         os.kill(pid, signal.SIGKILL)
         await until(lambda: not second.ready)
         await until(lambda: second.ready)
-        assert (await world.get())[0] == 200, "the sockets that were taken over serve the next process"
-        for sock in taken.values():
+        assert (await driver.get())[0] == 200, "the sockets that were taken over serve the next process"
+        for sock in sockets.values():
             sock.close()
         await second.stop()
 
 
-async def test_a_process_of_another_release_makes_room(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_of_another_release_is_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first = ProxySupervisor(socket_path, SystemClock())
     await first.start()
-    async with ProxyProcessDriver.open(first) as world:
+    async with ProxyProcessDriver.open(first) as driver:
         pid = first.pid
         await first.stop(shutdown=False)
         monkeypatch.setattr("raftchaos.proxy.control.supervisor.VERSION", "999")
-        world.process = second = ProxySupervisor(socket_path, SystemClock())
+        driver.process = second = ProxySupervisor(socket_path, SystemClock())
         await second.start()
         assert second.pid != pid
         for name, sock in (await second.take_sockets()).items():
-            server = world.upstreams[name]
-            await second.add_proxy(ProxySpec(name, f"127.0.0.1:{world.ports[name]}", server), sock)
-            world.sockets[name].close()
-            world.sockets[name] = sock  # type: ignore[assignment]
-        assert (await world.get())[0] == 200
+            server = driver.upstreams[name]
+            await second.add_proxy(ProxySpec(name, f"127.0.0.1:{driver.ports[name]}", server), sock)
+            driver.sockets[name].close()
+            driver.sockets[name] = sock  # type: ignore[assignment]
+        assert (await driver.get())[0] == 200
         await second.stop()
 
 
-async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
-    """A controlling client that is stopped holds up neither traffic, nor other clients, nor the end of its lease."""
+async def test_a_frozen_main_process_does_not_block_the_proxy(world: ProxyProcessDriver) -> None:
+    """A stopped control client delays neither traffic, nor other clients, nor the expiry of its lease."""
     code = (
         "import sys, time; from pathlib import Path; from raftchaos.proxy.control import protocol\n"
         "end = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0\n"
         "fault = dict(key='r', fault='http_error', proxy='web', parameters={}, seed=1, leaseEnd=end)\n"
-        "protocol.call_all(Path(sys.argv[1]), [dict(operation='hello', argument='main'), dict(operation='inject', argument=fault)])\n"
+        "protocol.call_all(Path(sys.argv[1]), [dict(operation='hello', argument='main'), "
+        "dict(operation='inject', argument=fault)])\n"
         "print('ready', flush=True); time.sleep(60)\n"
     )
     child = await asyncio.create_subprocess_exec(
@@ -175,9 +173,9 @@ async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
     child.send_signal(signal.SIGSTOP)
     try:
         assert (await world.get())[0] == 503
-        begin = boot_time()
+        start = boot_time()
         while (await world.get())[0] == 503:
-            assert boot_time() < begin + 3
+            assert boot_time() < start + 3
             await asyncio.sleep(0.02)
         effect = await asyncio.to_thread(revert, world.process.socket_path, "r")
         assert isinstance(effect, dict)
@@ -188,19 +186,19 @@ async def test_a_frozen_main_does_not_matter(world: ProxyProcessDriver) -> None:
 
 
 def is_listening(path: Path) -> bool:
-    """Whether a Unix socket takes connections. Its file exists a moment earlier."""
+    """Return whether a Unix socket accepts connections. Its file exists a moment earlier."""
     with socket.socket(socket.AF_UNIX) as client:
         return client.connect_ex(str(path)) == 0
 
 
-async def test_a_process_without_main_ends_after_its_time(socket_path: Path) -> None:
+async def test_an_orphaned_process_exits_after_its_timeout(socket_path: Path) -> None:
     child = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "raftchaos.proxy", "--socket", socket_path, "--orphan-seconds", "2"
     )
     await until(lambda: is_listening(socket_path))
     async with connected(socket_path) as main:
         await main.hello()
-        with pytest.raises(TimeoutError):  # It stays for as long as a main is there.
+        with pytest.raises(TimeoutError):  # The process stays as long as a main process is connected.
             await asyncio.wait_for(child.wait(), 3)
     async with connected(socket_path) as reaper:
         await reaper.hello(role="reaper")
@@ -210,13 +208,17 @@ async def test_a_process_without_main_ends_after_its_time(socket_path: Path) -> 
         await ProxyClient.connect(socket_path)
 
 
-async def test_what_the_process_says_its_main_says(world: ProxyProcessDriver, caplog: pytest.LogCaptureFixture) -> None:
-    """It outlives its main, so it must never wait for somebody who reads its lines."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
-        stranger.connect(world.process.socket_path)
-        stranger.sendall(b"\xff" * 64)
+async def test_log_records_of_the_proxy_are_forwarded_to_the_main_process(
+    world: ProxyProcessDriver, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The proxy outlives the main process, so it must never block on a reader of its log."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+        client.connect(world.process.socket_path)
+        client.sendall(b"\xff" * 64)
         await until(
             lambda: any("closing a control connection after an error" in record.message for record in caplog.records)
         )
-    (said,) = (record for record in caplog.records if "closing a control connection after an error" in record.message)
-    assert (said.levelname, getattr(said, "component", "")) == ("WARNING", "proxy")
+    (warning,) = (
+        record for record in caplog.records if "closing a control connection after an error" in record.message
+    )
+    assert (warning.levelname, getattr(warning, "component", "")) == ("WARNING", "proxy")

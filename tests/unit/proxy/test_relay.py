@@ -1,4 +1,7 @@
-"""Connections that end at an awkward moment are not kept, and one that fails keeps no fault on the others."""
+"""Tests of races in a proxy connection's lifecycle.
+
+A connection that ends at an awkward moment is not leaked, and one that fails leaves no fault active on the others.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,12 @@ from tests.support.waiting import finish_closing_after, until
 
 
 async def _open_connections(clients: int) -> int:
-    """How many connections a proxy has at the end, after so many clients have connected."""
+    """Connect the given number of clients, and return how many connections the proxy still has afterwards."""
     plane = DataPlane(SystemClock())
     service = await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 0)
     sock = listen_on("127.0.0.1:0")
-    own, upstream = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, service.sockets[0]))
-    await plane.add_proxy(ProxySpec("web", own, upstream), sock)
+    listen, upstream = (f"127.0.0.1:{endpoint.getsockname()[1]}" for endpoint in (sock, service.sockets[0]))
+    await plane.add_proxy(ProxySpec("web", listen, upstream), sock)
     stats = plane.proxies["web"].stats
     for _ in range(clients):
         with socket.create_connection(sock.getsockname()) as client:
@@ -42,29 +45,29 @@ async def _open_connections(clients: int) -> int:
         if not stats.active:
             break
         await asyncio.sleep(0.01)
-    left = stats.active
+    remaining = stats.active
     await plane.stop()
     service.close()
-    return left
+    return remaining
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a connection away")
-def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
-    """A service on loopback that asks the kernel whose a connection is, as the console does."""
+def test_proxied_connections_are_not_owned_by_root() -> None:
+    """The service on loopback asks the kernel who owns a connection, as the console does."""
 
-    async def whose() -> bool:
+    async def is_own_connection() -> bool:
         plane = DataPlane(SystemClock())
-        found = asyncio.get_running_loop().create_future()
+        same_user = asyncio.get_running_loop().create_future()
 
-        async def asks(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def check_owner(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.read(1)
-            found.set_result(is_same_user(writer.get_extra_info("peername"), writer.get_extra_info("sockname")))
+            same_user.set_result(is_same_user(writer.get_extra_info("peername"), writer.get_extra_info("sockname")))
             writer.close()
 
-        service = await asyncio.start_server(asks, "127.0.0.1", 0)
+        service = await asyncio.start_server(check_owner, "127.0.0.1", 0)
         sock = listen_on("127.0.0.1:0")
-        own, upstream = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, service.sockets[0]))
-        await plane.add_proxy(ProxySpec("web", own, upstream), sock)
+        listen, upstream = (f"127.0.0.1:{endpoint.getsockname()[1]}" for endpoint in (sock, service.sockets[0]))
+        await plane.add_proxy(ProxySpec("web", listen, upstream), sock)
         reader, client = await asyncio.open_connection(*sock.getsockname())
         client.write(b"x")
         await reader.read()
@@ -72,53 +75,54 @@ def test_what_strangers_say_through_a_proxy_is_not_said_by_root() -> None:
         await client.wait_closed()
         await plane.stop()
         service.close()
-        return await found
+        return await same_user
 
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        assert not runner.run(finish_closing_after(whose()))
+        assert not runner.run(finish_closing_after(is_own_connection()))
 
 
-def test_a_client_that_is_lost_just_when_the_service_is_reached_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = ProxyConnection.on_connected
+def test_a_client_lost_just_as_the_upstream_connects_leaves_no_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    on_connected = ProxyConnection.on_connected
 
-    def made_and_lost(relay: ProxyConnection, direction: int) -> None:
-        made(relay, direction)
+    def connect_and_lose_client(connection: ProxyConnection, direction: int) -> None:
+        on_connected(connection, direction)
         if direction == DOWNSTREAM:
-            relay.on_disconnected(UPSTREAM)  # what its reset does when the loop has both news in one turn
+            # A client's reset has this effect when the loop gets both events in one iteration.
+            connection.on_disconnected(UPSTREAM)
 
-    monkeypatch.setattr(ProxyConnection, "on_connected", made_and_lost)
+    monkeypatch.setattr(ProxyConnection, "on_connected", connect_and_lose_client)
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
-def test_a_service_that_is_reached_just_as_the_time_for_it_ends_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = ProxyConnection.on_connected
+def test_an_upstream_that_connects_just_at_the_timeout_is_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
+    on_connected = ProxyConnection.on_connected
 
-    def made_late(relay: ProxyConnection, direction: int) -> None:
-        made(relay, direction)
+    def connect_late(connection: ProxyConnection, direction: int) -> None:
+        on_connected(connection, direction)
         if direction == DOWNSTREAM:
-            time.sleep(0.3)  # a busy machine: the end of the time is noticed before the connection is
+            time.sleep(0.3)  # On a busy machine, the timeout is noticed before the connection.
 
-    monkeypatch.setattr(ProxyConnection, "on_connected", made_late)
+    monkeypatch.setattr(ProxyConnection, "on_connected", connect_late)
     monkeypatch.setattr(limits, "PROXY_CONNECT_TIMEOUT", 0.2)
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         assert runner.run(finish_closing_after(_open_connections(3))) == 0
 
 
 async def _answers_after_a_revert(clients: int) -> list[bytes]:
-    """What each client gets of what a fault has held, once that was taken off; nothing if its connection has ended."""
+    """Return what each client receives of its delayed data after the revert, or b"" if its connection closed."""
     plane = DataPlane(SystemClock())
     service = await asyncio.start_server(echo, "127.0.0.1", 0)
     sock = listen_on("127.0.0.1:0")
-    own, upstream = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, service.sockets[0]))
-    await plane.add_proxy(ProxySpec("echo", own, upstream), sock)
+    listen, upstream = (f"127.0.0.1:{endpoint.getsockname()[1]}" for endpoint in (sock, service.sockets[0]))
+    await plane.add_proxy(ProxySpec("echo", listen, upstream), sock)
     plane.inject(FaultSpec("late", "latency", "echo", {"latencyMs": 600_000}, 1, plane.clock.boot() + 60))
     pairs = [await asyncio.open_connection(*sock.getsockname()) for _ in range(clients)]
     try:
         async with asyncio.timeout(10):
             for _, writer in pairs:
                 writer.write(b"x")
-            while plane.stats()["echo"].bytes_down < clients:  # noqa: ASYNC110 - it has come back, and is held
+            while plane.stats()["echo"].bytes_down < clients:  # noqa: ASYNC110 - the echo is being delayed
                 await asyncio.sleep(0.01)
             plane.fault_table.revert("late")
             return [await reader.read(1) for reader, _ in pairs]
@@ -130,20 +134,20 @@ async def _answers_after_a_revert(clients: int) -> list[bytes]:
 
 
 async def _answer_after_a_removal() -> bytes:
-    """What a client gets whose connection outlives its proxy, as those to pods do."""
+    """Return what a client receives when its connection outlives the proxy, as connections to pods do."""
     plane = DataPlane(SystemClock())
     service = await asyncio.start_server(echo, "127.0.0.1", 0)
     sock = listen_on("127.0.0.1:0")
     address = sock.getsockname()
     await plane.add_proxy(ProxySpec("pod", "{}:{}".format(*address), "localhost:1", is_transparent=True), sock)
     proxy = plane.proxies["pod"]
-    proxy.upstream = service.sockets[0].getsockname()  # the kernel has not turned the connection here
+    proxy.upstream = service.sockets[0].getsockname()  # The kernel has not redirected this connection.
     plane.inject(FaultSpec("late", "latency", "pod", {"latencyMs": 600_000}, 1, plane.clock.boot() + 60))
     reader, writer = await asyncio.open_connection(*address)
     try:
         async with asyncio.timeout(10):
             writer.write(b"x")
-            while not plane.stats()["pod"].bytes_down:  # noqa: ASYNC110 - it has come back, and is held
+            while not plane.stats()["pod"].bytes_down:  # noqa: ASYNC110 - the echo is being delayed
                 await asyncio.sleep(0.01)
             await plane.remove_proxy("pod")
             return await reader.read(1)
@@ -159,15 +163,17 @@ def test_a_connection_that_outlives_its_proxy_has_no_fault_any_more() -> None:
         assert runner.run(finish_closing_after(_answer_after_a_removal())) == b"x"
 
 
-def test_a_connection_that_fails_when_a_fault_ends_keeps_it_on_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    change = ProxyConnection.set_faults
+def test_a_connection_that_fails_during_a_revert_does_not_keep_the_fault_on_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    set_faults = ProxyConnection.set_faults
     failed = []
 
-    def fail_once(relay: ProxyConnection, faults: Sequence[TrafficFault], now: float) -> None:
+    def fail_once(connection: ProxyConnection, faults: Sequence[TrafficFault], now: float) -> None:
         if not faults and not failed:
-            failed.append(relay)
+            failed.append(connection)
             raise RuntimeError("a defect")
-        change(relay, faults, now)
+        set_faults(connection, faults, now)
 
     monkeypatch.setattr(ProxyConnection, "set_faults", fail_once)
     with asyncio.Runner(loop_factory=new_event_loop) as runner:

@@ -1,4 +1,7 @@
-"""Bulk that the kernel moves: it begins, ends and breaks as bytes do that we relay, and a fault catches it."""
+"""Tests of bulk transfers that the kernel moves with splice(2).
+
+They begin, end and break like relayed data, and a newly injected fault takes effect on them.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +26,8 @@ from tests.support.proxy.process_driver import boot_time, listener, request
 from tests.support.waiting import until
 
 BLOCK = random.Random(1).randbytes(1 << 20)
-LONG = 200  # MiB
-PATIENCE = 30.0
+LONG_BODY_MIB = 200  # MiB
+TIMEOUT_SECONDS = 30.0
 
 
 def sha256(blocks: int) -> str:
@@ -34,7 +37,7 @@ def sha256(blocks: int) -> str:
     return digest.hexdigest()
 
 
-def test_the_bytes_of_a_body_may_pass_unseen_but_for_its_last() -> None:
+def test_a_body_may_be_spliced_except_for_its_last_byte() -> None:
     driver = EngineDriver()
     driver.client(request("PUT", "/", Content_Length="1000"))
     assert driver.engine.spliceable_bytes(UPSTREAM) == 999
@@ -42,7 +45,7 @@ def test_the_bytes_of_a_body_may_pass_unseen_but_for_its_last() -> None:
     driver.engine.on_spliced(UPSTREAM, 900)
     driver.client(b"x" * 100)
     driver.service(b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n")
-    assert driver.engine.spliceable_bytes(UPSTREAM) == 0, "the next request is looked at"
+    assert driver.engine.spliceable_bytes(UPSTREAM) == 0, "the next request must be parsed"
     driver.engine.on_spliced(DOWNSTREAM, 49)
     driver.service(b"y")
     driver.execute(driver.engine.set_faults([fault("http_error", statusCode=503)], driver.now))
@@ -50,7 +53,7 @@ def test_the_bytes_of_a_body_may_pass_unseen_but_for_its_last() -> None:
     assert b" 503 " in driver.sent[DOWNSTREAM], "a fault finds the next request"
 
 
-def test_what_is_followed_or_under_a_fault_does_not_pass_unseen() -> None:
+def test_chunked_data_and_data_under_a_fault_are_not_spliced() -> None:
     driver = EngineDriver()
     driver.client(request("GET", "/"))
     driver.service(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\nxx")
@@ -64,8 +67,8 @@ def test_what_is_followed_or_under_a_fault_does_not_pass_unseen() -> None:
     assert other.engine.spliceable_bytes(DOWNSTREAM) > 0
 
 
-class Bulk:
-    """A service: answers GET /N with N MiB and PUT with the hash of the body; keeps connections open."""
+class BulkService:
+    """A keep-alive service that answers `GET /N` with N MiB, and `PUT` with the hash of the body."""
 
     def __init__(self) -> None:
         self.writers: list[asyncio.StreamWriter] = []
@@ -74,8 +77,8 @@ class Bulk:
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.writers.append(writer)
         try:
-            while (asked := await read_head(reader)) is not None:
-                method, target, length = asked
+            while (parsed := await read_head(reader)) is not None:
+                method, target, length = parsed
                 if method == "PUT":
                     text = (await digest_of(reader, length)).encode()
                     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(text), text))
@@ -99,12 +102,12 @@ async def read_head(reader: asyncio.StreamReader) -> tuple[str, str, int] | None
             raise
         return None
     line, *fields = head.strip().lower().split("\r\n")
-    length = dict(each.split(": ") for each in fields).get("content-length", "0")
+    length = dict(field.split(": ") for field in fields).get("content-length", "0")
     return line.split(" ")[0].upper(), line.split(" ")[1], int(length)
 
 
 async def digest_of(
-    reader: asyncio.StreamReader, length: int, each: Callable[[int], object] = lambda left: None
+    reader: asyncio.StreamReader, length: int, on_progress: Callable[[int], object] = lambda remaining: None
 ) -> str:
     digest = hashlib.sha256()
     while length:
@@ -113,30 +116,30 @@ async def digest_of(
             raise ConnectionResetError(f"it ended {length} bytes too early")
         digest.update(data)
         length -= len(data)
-        each(length)
+        on_progress(length)
     return digest.hexdigest()
 
 
-class Stage:
+class BulkProxy:
     """A bulk service behind a proxy process."""
 
-    def __init__(self, process: ProxySupervisor, service: Bulk, port: int) -> None:
+    def __init__(self, process: ProxySupervisor, service: BulkService, port: int) -> None:
         self.process = process
         self.service = service
         self.port = port
         self.writers: list[asyncio.StreamWriter] = []
 
     def pipes(self) -> int:
-        """How many ends of pipes the process has."""
+        """Return the number of pipe ends that the process has open."""
         folder = f"/proc/{self.process.pid}/fd"
-        found = 0
+        count = 0
         for fd in os.listdir(folder):
             with contextlib.suppress(FileNotFoundError):
-                found += os.readlink(f"{folder}/{fd}").startswith("pipe:")
-        return found
+                count += os.readlink(f"{folder}/{fd}").startswith("pipe:")
+        return count
 
-    async def counted(self) -> int:
-        """Bytes from the service, as the proxy counts them."""
+    async def bytes_down(self) -> int:
+        """Return the number of bytes from the service that the proxy has counted."""
         return int((await self.process.stats())["bulk"].bytes_down)
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -146,35 +149,35 @@ class Stage:
 
 
 @pytest.fixture
-async def stage(process: ProxySupervisor) -> AsyncIterator[Stage]:
-    service = Bulk()
+async def stage(process: ProxySupervisor) -> AsyncIterator[BulkProxy]:
+    service = BulkService()
     server = await asyncio.start_server(service.serve, "127.0.0.1", 0)
     with listener() as sock:
-        upstream, own = (each.getsockname()[1] for each in (server.sockets[0], sock))
-        await process.add_proxy(ProxySpec("bulk", f"127.0.0.1:{own}", f"127.0.0.1:{upstream}"), sock)
-        opened = Stage(process, service, own)
-        yield opened
+        upstream, listen_port = (endpoint.getsockname()[1] for endpoint in (server.sockets[0], sock))
+        await process.add_proxy(ProxySpec("bulk", f"127.0.0.1:{listen_port}", f"127.0.0.1:{upstream}"), sock)
+        proxy = BulkProxy(process, service, listen_port)
+        yield proxy
         await process.remove_proxy("bulk")
-    for writer in [*opened.writers, *service.writers]:
+    for writer in [*proxy.writers, *service.writers]:
         writer.transport.abort()
     server.close()
 
 
-async def test_a_long_response_comes_whole_and_the_next_request_is_known(stage: Stage) -> None:
+async def test_a_long_response_arrives_intact_and_the_next_request_is_parsed(stage: BulkProxy) -> None:
     before = stage.pipes()
-    seen = 0
+    peak_pipes = 0
 
-    def look(left: int) -> None:
-        nonlocal seen
-        seen = max(seen, stage.pipes() - before)
+    def record_pipes(remaining: int) -> None:
+        nonlocal peak_pipes
+        peak_pipes = max(peak_pipes, stage.pipes() - before)
 
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
-        writer.write(request("GET", f"/{LONG}"))
+        writer.write(request("GET", f"/{LONG_BODY_MIB}"))
         head = await reader.readuntil(b"\r\n\r\n")
-        assert await digest_of(reader, LONG << 20, look) == sha256(LONG)
-        assert seen >= 2, "the kernel moved it"
-        assert await stage.counted() == len(head) + (LONG << 20)
+        assert await digest_of(reader, LONG_BODY_MIB << 20, record_pipes) == sha256(LONG_BODY_MIB)
+        assert peak_pipes >= 2, "the kernel moved it"
+        assert await stage.bytes_down() == len(head) + (LONG_BODY_MIB << 20)
         await stage.process.inject(FaultSpec("run", "http_error", "bulk", {"statusCode": 503}, 1, boot_time() + 60))
         writer.write(request("GET", "/1"))
         assert b" 503 " in await reader.readuntil(b"\r\n\r\n")
@@ -182,11 +185,11 @@ async def test_a_long_response_comes_whole_and_the_next_request_is_known(stage: 
     await until(lambda: stage.pipes() == before)
 
 
-async def test_an_upload_to_a_slow_service_comes_whole_and_holds_little(stage: Stage) -> None:
-    """Both ends pause: what is on its way stands in the kernel, and the process does not grow."""
+async def test_a_slow_upload_arrives_intact_and_uses_little_memory(stage: BulkProxy) -> None:
+    """Both ends pause. The data in flight stays in the kernel, so the process does not grow."""
     blocks = 100
-    async with asyncio.timeout(PATIENCE):
-        small = psutil.Process(stage.process.pid).memory_info().rss
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        initial_rss = psutil.Process(stage.process.pid).memory_info().rss
         reader, writer = await stage.connect()
         writer.write(request("PUT", "/", Content_Length=str(blocks << 20)))
         for number in range(blocks):
@@ -197,37 +200,37 @@ async def test_an_upload_to_a_slow_service_comes_whole_and_holds_little(stage: S
         head = await reader.readuntil(b"\r\n\r\n")
         assert b" 200 " in head
         assert (await reader.readexactly(64)).decode() == sha256(blocks)
-        assert psutil.Process(stage.process.pid).memory_info().rss < small + 30 * 1024 * 1024
+        assert psutil.Process(stage.process.pid).memory_info().rss < initial_rss + 30 * 1024 * 1024
         writer.close()
 
 
-async def test_a_slow_reader_gets_all_and_the_process_holds_little(stage: Stage) -> None:
+async def test_a_slow_reader_gets_all_data_and_the_process_uses_little_memory(stage: BulkProxy) -> None:
     blocks = 60
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
-        small = psutil.Process(stage.process.pid).memory_info().rss
+        initial_rss = psutil.Process(stage.process.pid).memory_info().rss
         writer.write(request("GET", f"/{blocks}"))
         await reader.readuntil(b"\r\n\r\n")
-        counted = 0
-        while not counted or counted != await stage.counted():  # until everything is full
-            counted = await stage.counted()
+        relayed = 0
+        while not relayed or relayed != await stage.bytes_down():  # Wait until all buffers are full.
+            relayed = await stage.bytes_down()
             await asyncio.sleep(0.1)
-        assert counted < blocks << 20
-        assert psutil.Process(stage.process.pid).memory_info().rss < small + 10 * 1024 * 1024
+        assert relayed < blocks << 20
+        assert psutil.Process(stage.process.pid).memory_info().rss < initial_rss + 10 * 1024 * 1024
         assert await digest_of(reader, blocks << 20) == sha256(blocks)
         writer.close()
 
 
-async def test_a_fault_that_begins_and_ends_amid_bulk_changes_no_byte(stage: Stage) -> None:
+async def test_a_fault_that_starts_and_ends_during_a_transfer_changes_no_byte(stage: BulkProxy) -> None:
     before = stage.pipes()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
         writer.write(request("GET", "/400"))
         await reader.readuntil(b"\r\n\r\n")
         reading = asyncio.create_task(digest_of(reader, 400 << 20))
         await until(lambda: stage.pipes() > before)
         await stage.process.inject(FaultSpec("run", "latency", "bulk", {"latencyMs": 20}, 1, boot_time() + 60))
-        assert stage.pipes() == before, "it was caught at once"
+        assert stage.pipes() == before, "splicing stops at once"
         assert not reading.done()
         effect = await stage.process.revert("run")
         assert await reading == sha256(400)
@@ -235,26 +238,26 @@ async def test_a_fault_that_begins_and_ends_amid_bulk_changes_no_byte(stage: Sta
         writer.close()
 
 
-async def test_a_reset_amid_bulk_bites_at_once(stage: Stage) -> None:
+async def test_a_reset_during_a_transfer_takes_effect_at_once(stage: BulkProxy) -> None:
     before = stage.pipes()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
         writer.write(request("GET", "/100000"))
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
         await until(lambda: stage.pipes() > before)
-        began = time.monotonic()
+        start = time.monotonic()
         await stage.process.inject(FaultSpec("run", "reset_peer", "bulk", {}, 1, boot_time() + 60))
         with pytest.raises(ConnectionResetError):
             await reading
-        assert time.monotonic() - began < 0.3
+        assert time.monotonic() - start < 0.3
         await stage.service.broken.wait()
         assert stage.pipes() == before
         writer.close()
 
 
-async def test_a_bandwidth_limit_bites_amid_bulk(stage: Stage) -> None:
+async def test_a_bandwidth_limit_takes_effect_during_a_transfer(stage: BulkProxy) -> None:
     before = stage.pipes()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
         writer.write(request("GET", "/100000"))
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
@@ -262,27 +265,27 @@ async def test_a_bandwidth_limit_bites_amid_bulk(stage: Stage) -> None:
         await stage.process.inject(
             FaultSpec("run", "bandwidth", "bulk", {"kilobytesPerSecond": 100}, 1, boot_time() + 60)
         )
-        counted = await stage.counted()
+        relayed = await stage.bytes_down()
         await asyncio.sleep(0.3)
-        assert await stage.counted() - counted < limits.PROXY_BUFFER_BYTES * 3, "what is taken from the service"
+        assert await stage.bytes_down() - relayed < limits.PROXY_BUFFER_BYTES * 3, "reading from the service slows down"
         reading.cancel()
         writer.transport.abort()
         await stage.service.broken.wait()
 
 
-@pytest.mark.parametrize("who", ["client", "service"])
-async def test_a_connection_that_breaks_amid_bulk_breaks_on_the_other_side(stage: Stage, who: str) -> None:
+@pytest.mark.parametrize("breaking_side", ["client", "service"])
+async def test_a_reset_during_a_transfer_reaches_the_other_side(stage: BulkProxy, breaking_side: str) -> None:
     before = stage.pipes()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         reader, writer = await stage.connect()
         writer.write(request("GET", "/100000"))
         reading = asyncio.create_task(digest_of(reader, 100000 << 20))
         await until(lambda: stage.pipes() > before)
-        breaking = writer if who == "client" else stage.service.writers[0]
+        breaking = writer if breaking_side == "client" else stage.service.writers[0]
         sock = breaking.get_extra_info("socket")
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         breaking.transport.abort()
-        if who == "client":
+        if breaking_side == "client":
             await stage.service.broken.wait()
             reading.cancel()
         else:
@@ -292,19 +295,19 @@ async def test_a_connection_that_breaks_amid_bulk_breaks_on_the_other_side(stage
         writer.close()
 
 
-async def test_an_end_amid_bulk_is_passed_on_and_the_other_half_stays_open(process: ProxySupervisor) -> None:
-    """Bytes of no known protocol, and a service that answers only when it has read all."""
+async def test_a_half_close_after_a_transfer_is_passed_on(process: ProxySupervisor) -> None:
+    """The data has no known protocol, and the service answers only after reading all of it."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(hashlib.sha256(await reader.read()).hexdigest().encode())
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    async with server, asyncio.timeout(PATIENCE):
+    async with server, asyncio.timeout(TIMEOUT_SECONDS):
         with listener() as sock:
-            upstream, own = (each.getsockname()[1] for each in (server.sockets[0], sock))
-            await process.add_proxy(ProxySpec("raw", f"127.0.0.1:{own}", f"127.0.0.1:{upstream}"), sock)
-            reader, writer = await asyncio.open_connection("127.0.0.1", own)
+            upstream, listen_port = (endpoint.getsockname()[1] for endpoint in (server.sockets[0], sock))
+            await process.add_proxy(ProxySpec("raw", f"127.0.0.1:{listen_port}", f"127.0.0.1:{upstream}"), sock)
+            reader, writer = await asyncio.open_connection("127.0.0.1", listen_port)
             data = b"\x00" + BLOCK * 50
             writer.write(data)
             writer.write_eof()

@@ -1,4 +1,4 @@
-"""Messages that only some services take reach them as they were sent, whatever fault is on."""
+"""Tests that unusual HTTP messages reach the service unchanged, whichever fault is active."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def head(*lines: bytes, first: bytes = b"POST /a HTTP/1.1", end: bytes = b"\r\n"
 CHUNKS = b"0\r\n\r\n"
 CHUNKED = b"Transfer-Encoding: chunked"
 LENGTH = b"Content-Length: %d" % len(ORDERS)
-SIX = b"Content-Length: 6"
+LENGTH_SIX = b"Content-Length: 6"
 
-UNCLEAR = {
-    # a length and chunks, in either order
+AMBIGUOUS = {
+    # Both a length and chunks, in either order
     "length, chunks": head(LENGTH, CHUNKED) + CHUNKS,
-    "chunks, length": head(CHUNKED, SIX) + CHUNKS,
+    "chunks, length": head(CHUNKED, LENGTH_SIX) + CHUNKS,
     "chunks of 1.0": head(CHUNKED, first=b"POST /a HTTP/1.0") + CHUNKS,
-    # lengths that differ, or are no plain number
+    # Lengths that differ or are not plain numbers
     "two lengths": head(b"Content-Length: 0", LENGTH),
     "two in one": head(b"Content-Length: 0, 37"),
     "plus": head(b"Content-Length: +0"),
@@ -47,14 +47,14 @@ UNCLEAR = {
     "a fraction": head(b"Content-Length: 0.0"),
     "no length": head(b"Content-Length:"),
     "quotes": head(b'Content-Length: "0"'),
-    # odd names
+    # Unusual header names
     "blank before the colon": head(b"Content-Length : 0"),
     "tab before the colon": head(b"Transfer-Encoding\t: chunked") + CHUNKS,
     "underscore": head(b"Content_Length: 0"),
     "a blank in the name": head(b"Transfer Encoding: chunked") + CHUNKS,
     "a zero in the name": head(b"Transfer-Encoding\0: chunked") + CHUNKS,
     "no colon": head(b"Content-Length 0"),
-    # codings
+    # Transfer codings
     "unknown coding": head(b"Transfer-Encoding: xchunked") + CHUNKS,
     "identity": head(b"Transfer-Encoding: identity"),
     "chunked twice": head(CHUNKED, CHUNKED) + CHUNKS,
@@ -66,7 +66,7 @@ UNCLEAR = {
     "tab": head(b"Transfer-Encoding:\tchunked") + CHUNKS,
     "vertical tab": head(b"Transfer-Encoding: \x0bchunked") + CHUNKS,
     "form feed behind": head(b"Transfer-Encoding: chunked\x0c") + CHUNKS,
-    # lines
+    # Line endings and folding
     "folded coding": head(b"Transfer-Encoding:\r\n chunked") + CHUNKS,
     "folded behind": head(b"Transfer-Encoding: chunked\r\n , identity") + CHUNKS,
     "hidden in a fold": head(b"X: a\r\n Transfer-Encoding: chunked") + CHUNKS,
@@ -79,7 +79,7 @@ UNCLEAR = {
     "zero within": head(b"X: a\0b"),
     "blank line of line feeds": b"GET /a HTTP/1.1\r\nHost: shop\n\n",
     "line feeds alone": head(first=b"GET /a HTTP/1.1", end=b"\n"),
-    # chunks
+    # Chunk framing
     "size with a sign": head(CHUNKED) + b"+0\r\n\r\n",
     "size with 0x": head(CHUNKED) + b"0x0\r\n\r\n",
     "line feed after a size": head(CHUNKED) + b"0\n\r\n",
@@ -90,9 +90,9 @@ UNCLEAR = {
     "size too large": head(CHUNKED) + b"f" * 16 + b"1\r\n",
     "line feed after the last chunk": head(CHUNKED) + b"0\r\n\n",
 }
-"""Two readers may disagree on where such a message ends, so that what follows may be a part of it."""
+"""Messages whose end two parsers may disagree on, so that the following data may be part of them."""
 
-CLEAR = {
+UNAMBIGUOUS = {
     "plain": head(first=b"GET /a HTTP/1.1"),
     "unknown method": head(first=b"LIST /v1/secret HTTP/1.1"),
     "another": head(first=b"BAN / HTTP/1.1"),
@@ -110,19 +110,21 @@ CLEAR = {
     "compressed": head(b"Transfer-Encoding: gzip, Chunked") + b"2\r\nab\r\n0\r\n\r\n",
     "folded": head(b"X: a\r\n b", first=b"GET /a HTTP/1.1"),
     "blank before a colon": head(b"X : a", first=b"GET /a HTTP/1.1"),
-    "empty lines after it": head(SIX) + b"abcdef\r\n\r\n",
+    "empty lines after it": head(LENGTH_SIX) + b"abcdef\r\n\r\n",
     "other names": head(b"X-Content-Length: 9", b"Content-Length-Limit: 9", first=b"GET /a HTTP/1.1"),
     "long": head(b"X: " + b"a" * 100_000, first=b"GET /a HTTP/1.1"),
 }
-"""All agree on where these end."""
+"""Messages whose end all parsers agree on."""
 
 
 @pytest.mark.parametrize("size", [1 << 20, 7])
-def test_what_could_be_part_of_an_unclear_message_is_never_taken_away(size: int) -> None:
-    for name, shape in UNCLEAR.items():
+def test_data_that_may_belong_to_an_ambiguous_message_is_never_removed(size: int) -> None:
+    for name, shape in AMBIGUOUS.items():
         sent = shape + ORDERS
         kinds = {"http_error": {}, "http_modify": {"direction": "upstream"}}
-        driver = EngineDriver([fault(kind, match={"path": "/orders"}, **more) for kind, more in kinds.items()])
+        driver = EngineDriver(
+            [fault(kind, match={"path": "/orders"}, **parameters) for kind, parameters in kinds.items()]
+        )
         for start in range(0, len(sent), size):
             driver.client(sent[start : start + size])
         assert driver.sent == [sent, b""], name
@@ -132,13 +134,13 @@ def test_what_could_be_part_of_an_unclear_message_is_never_taken_away(size: int)
 @pytest.mark.parametrize("shape", ["line feeds alone", "blank line of line feeds"])
 def test_a_request_is_not_answered_if_more_may_belong_to_it(shape: str) -> None:
     driver = EngineDriver([fault("http_error")])
-    driver.client(UNCLEAR[shape] + ORDERS)
-    assert driver.sent == [UNCLEAR[shape] + ORDERS, b""]
+    driver.client(AMBIGUOUS[shape] + ORDERS)
+    assert driver.sent == [AMBIGUOUS[shape] + ORDERS, b""]
 
 
 @pytest.mark.parametrize("size", [1 << 20, 7])
-def test_requests_after_any_clear_one_are_hit(size: int) -> None:
-    for name, shape in CLEAR.items():
+def test_requests_after_any_unambiguous_request_are_affected(size: int) -> None:
+    for name, shape in UNAMBIGUOUS.items():
         error = fault("http_error", match={"path": "/orders"}, statusCode=503)
         driver = EngineDriver([error])
         sent = shape + ORDERS
@@ -167,7 +169,7 @@ def test_requests_after_any_clear_one_are_hit(size: int) -> None:
     ],
 )
 @pytest.mark.parametrize("cut", [True, False])
-def test_requests_after_any_response_are_hit(reply: bytes, cut: bool) -> None:
+def test_requests_after_any_response_are_affected(reply: bytes, cut: bool) -> None:
     change = fault("http_modify", match={"path": "/else"}, setHeaders={"A": "b"})
     driver = EngineDriver([fault("http_error", match={"path": "/orders"}, statusCode=503), change])
     driver.client(head(first=b"GET /a HTTP/1.1"))
@@ -190,22 +192,22 @@ def test_a_request_that_ends_its_lines_with_line_feeds_is_answered() -> None:
     assert error.effect.report()["touched"] == 1
 
 
-def test_what_only_some_take_is_not_changed_and_counted() -> None:
-    for direction, touched in (("upstream", UPSTREAM), ("downstream", DOWNSTREAM)):
+def test_nonstandard_messages_are_left_unchanged_and_counted() -> None:
+    for direction, side in (("upstream", UPSTREAM), ("downstream", DOWNSTREAM)):
         change = fault("http_modify", direction=direction, setHeaders={"A": "b"})
         driver = EngineDriver([change])
         sent = [b"GET / HTTP/1.1\nHost: shop\n\n", b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok"]
         driver.client(sent[UPSTREAM])
         driver.service(sent[DOWNSTREAM])
-        assert driver.sent[touched] == sent[touched]
+        assert driver.sent[side] == sent[side]
         assert change.effect.report() == {"touched": 0, "unchanged": 1}
 
 
-@pytest.mark.parametrize("on", [True, False])
-def test_what_comes_after_a_refused_expectation_may_be_a_body_or_a_request(on: bool) -> None:
+@pytest.mark.parametrize("is_active", [True, False])
+def test_what_comes_after_a_refused_expectation_may_be_a_body_or_a_request(is_active: bool) -> None:
     error = fault("http_error", match={"path": "/orders"})
-    driver = EngineDriver([error] if on else [])
-    driver.client(head(SIX, b"Expect: 100-continue"))
+    driver = EngineDriver([error] if is_active else [])
+    driver.client(head(LENGTH_SIX, b"Expect: 100-continue"))
     driver.service(b"HTTP/1.1 417 Expectation Failed\r\nContent-Length: 0\r\n\r\n")
     driver.set_faults(error)
     driver.client(b"GET /o" + ORDERS)
@@ -213,19 +215,19 @@ def test_what_comes_after_a_refused_expectation_may_be_a_body_or_a_request(on: b
     assert error.effect.report()["unfollowed_size"] == 1
 
 
-SENDERS = {
+PROXY_HEADERS = {
     "1": b"PROXY TCP4 192.0.2.7 192.0.2.1 51000 80\r\n",
     "1, unknown": b"PROXY UNKNOWN\r\n",
     "2": b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c" + b"\xc0\0\2\7\xc0\0\2\1\xc7\x38\0\x50",
 }
 
 
-@pytest.mark.parametrize("sender", SENDERS)
+@pytest.mark.parametrize("sender", PROXY_HEADERS)
 @pytest.mark.parametrize("size", [1 << 20, 7])
-def test_requests_are_hit_behind_a_balancer_that_says_who_its_client_is(sender: str, size: int) -> None:
-    """HAProxy's PROXY protocol, before the first request."""
+def test_requests_after_a_proxy_protocol_header_are_affected(sender: str, size: int) -> None:
+    """The balancer sends a header of HAProxy's PROXY protocol before the first request."""
     driver = EngineDriver([fault("http_error", match={"path": "/orders"})])
-    sent = SENDERS[sender] + head(first=b"GET /a HTTP/1.1")
+    sent = PROXY_HEADERS[sender] + head(first=b"GET /a HTTP/1.1")
     for start in range(0, len(sent), size):
         driver.client(sent[start : start + size])
     assert driver.sent[UPSTREAM] == sent
@@ -234,16 +236,16 @@ def test_requests_are_hit_behind_a_balancer_that_says_who_its_client_is(sender: 
     assert driver.sent[DOWNSTREAM].startswith(OK + b"HTTP/1.1 503")
 
 
-def test_another_protocol_that_waits_for_an_answer_to_a_word_gets_it() -> None:
+def test_a_short_command_of_another_protocol_is_forwarded_at_once() -> None:
     driver = EngineDriver([fault("http_error")])
     driver.client(b"RUOK")
     assert driver.sent[UPSTREAM] == b"RUOK"
 
 
-def test_requests_that_are_not_followed_are_counted_with_the_reason() -> None:
+def test_unparsed_requests_are_counted_with_the_reason() -> None:
     error = fault("http_error", match={"path": "/orders"})
     driver = EngineDriver([error])
-    driver.client(UNCLEAR["length, chunks"])
+    driver.client(AMBIGUOUS["length, chunks"])
     driver.service(OK)
     for _ in range(3):
         driver.client(ORDERS)
@@ -262,7 +264,7 @@ def test_a_run_keeps_each_reason() -> None:
         HeadTooLongError.counter,
         UNPARSED_OTHER_COUNTER,
     ):
-        assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "it would be dropped without a word"
+        assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "a longer name would be dropped silently"
         assert describe_missed_traffic({reason: 3}).startswith("could not parse 3 requests after ")
 
 
@@ -270,7 +272,7 @@ def test_a_run_keeps_each_reason() -> None:
     "line", [b"GET%s/", b"GET /%s", b"GET / HTTP/1.1\r\nX%s", b"GET / HTTP/1.1\r\nContent-Length: 1%s"]
 )
 def test_a_long_run_of_blanks_costs_no_more_than_other_bytes(line: bytes) -> None:
-    """A pattern that tries each of them anew would take minutes."""
+    """A regular expression that backtracks at each blank would take minutes."""
     driver = EngineDriver([fault("http_error", match={"header": {"a": "b"}})])
     sent = line % (b" " * 200_000) + b"\r\n\r\n"
     driver.client(sent)
@@ -278,32 +280,32 @@ def test_a_long_run_of_blanks_costs_no_more_than_other_bytes(line: bytes) -> Non
 
 
 async def test_every_shape_reaches_a_real_service_as_it_was_sent(tmp_path: Path) -> None:
-    seen: asyncio.Queue[bytes] = asyncio.Queue()
+    received: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def record(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await seen.put(await reader.read())
+        await received.put(await reader.read())
         writer.close()
 
     process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "log")
     await process.start()
     try:
         async with (
-            ProxyProcessDriver.open(process) as world,
+            ProxyProcessDriver.open(process) as driver,
             await asyncio.start_server(record, "127.0.0.1", 0) as server,
         ):
             sock = listener()
-            own, service = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, server.sockets[0]))
-            await process.add_proxy(ProxySpec("recorded", own, service), sock)
-            world.ports["recorded"] = sock.getsockname()[1]
-            for on in (False, True):
-                if on:
-                    await world.inject("http_error", "recorded", match={"path": "/else"})
-                for name, shape in (UNCLEAR | CLEAR).items():
-                    _, writer = await world.connect("recorded")
+            listen, service = (f"127.0.0.1:{endpoint.getsockname()[1]}" for endpoint in (sock, server.sockets[0]))
+            await process.add_proxy(ProxySpec("recorded", listen, service), sock)
+            driver.ports["recorded"] = sock.getsockname()[1]
+            for is_active in (False, True):
+                if is_active:
+                    await driver.inject("http_error", "recorded", match={"path": "/else"})
+                for name, shape in (AMBIGUOUS | UNAMBIGUOUS).items():
+                    _, writer = await driver.connect("recorded")
                     writer.write(shape + ORDERS)
                     writer.write_eof()
                     async with asyncio.timeout(20):
-                        assert await seen.get() == shape + ORDERS, (name, on)
+                        assert await received.get() == shape + ORDERS, (name, is_active)
             await process.remove_proxy("recorded")
             sock.close()
     finally:

@@ -1,4 +1,4 @@
-"""Requests, and connections of other protocols, that nobody answers: they count, and how long one waits is told."""
+"""Tests that unanswered requests and connections are counted, and that their waiting time is reported."""
 
 from __future__ import annotations
 
@@ -17,123 +17,123 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 from tests.support.waiting import until
 
-ASK = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
+REQUEST = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-def second(driver: EngineDriver) -> TrafficBucket:
-    """A second passes."""
+def next_bucket(driver: EngineDriver) -> TrafficBucket:
+    """Advance the clock by one second and return that second's bucket."""
     driver.advance(1.0)
     return driver.cell()
 
 
-def told(cell: TrafficBucket) -> tuple[int, int, int]:
-    """Requests, those that failed, and those that were answered."""
-    found = decode_totals(cell.encode())
-    return found.requests, found.errors, found.answered
+def request_counts(bucket: TrafficBucket) -> tuple[int, int, int]:
+    """Return the numbers of all, failed and answered requests."""
+    totals = decode_totals(bucket.encode())
+    return totals.requests, totals.errors, totals.answered
 
 
 def test_the_oldest_open_request_is_reported_with_its_age() -> None:
     driver = EngineDriver()
-    assert second(driver).waiting == PendingRequests(0, 0.0)
-    driver.client(ASK + ASK)
-    seconds = [second(driver).waiting for _ in range(int(limits.LATE_REQUEST_SECONDS))]
+    assert next_bucket(driver).waiting == PendingRequests(0, 0.0)
+    driver.client(REQUEST + REQUEST)
+    seconds = [next_bucket(driver).waiting for _ in range(int(limits.LATE_REQUEST_SECONDS))]
     assert seconds == [
         *(PendingRequests(1, float(age)) for age in range(1, len(seconds))),
         PendingRequests(1, limits.LATE_REQUEST_SECONDS),
     ]
     assert driver.folding.traffic.oldest_pending_seconds == limits.LATE_REQUEST_SECONDS
     driver.service(OK + OK)
-    assert second(driver).waiting == PendingRequests(0, 0.0)
+    assert next_bucket(driver).waiting == PendingRequests(0, 0.0)
 
 
-def test_a_request_waits_once_its_client_has_said_all_of_it() -> None:
-    """A long upload, or a stream of messages, is no service that hangs."""
+def test_a_request_is_pending_once_it_has_been_sent_completely() -> None:
+    """A long upload or a stream of messages does not mean that the service hangs."""
     driver = EngineDriver()
     driver.client(b"POST /a HTTP/1.1\r\nHost: a\r\nContent-Length: 30\r\n\r\n")
     for _ in range(29):
         driver.client(b"x")
-        assert second(driver).waiting == PendingRequests(0, 0.0)
+        assert next_bucket(driver).waiting == PendingRequests(0, 0.0)
     driver.client(b"x")
-    assert second(driver).waiting == PendingRequests(1, 1.0)
-    wire = GrpcDriver()
-    stream = wire.begin("/log/Write")
-    assert [second(wire.driver).waiting.oldest_age_seconds for _ in range(9)] == [0.0] * 9
-    wire.client.end_stream(stream)
-    wire.pump()
-    assert [second(wire.driver).waiting.oldest_age_seconds for _ in range(2)] == [1.0, 2.0]
+    assert next_bucket(driver).waiting == PendingRequests(1, 1.0)
+    grpc = GrpcDriver()
+    stream = grpc.begin("/log/Write")
+    assert [next_bucket(grpc.driver).waiting.oldest_age_seconds for _ in range(9)] == [0.0] * 9
+    grpc.client.end_stream(stream)
+    grpc.pump()
+    assert [next_bucket(grpc.driver).waiting.oldest_age_seconds for _ in range(2)] == [1.0, 2.0]
 
 
-def test_a_client_that_leaves_amid_its_request_was_not_answered() -> None:
+def test_a_client_that_leaves_during_its_request_counts_as_a_failure() -> None:
     driver = EngineDriver()
     driver.client(b"POST /a HTTP/1.1\r\nHost: a\r\nContent-Length: 30\r\n\r\nx")
-    wire = GrpcDriver()
-    wire.begin("/log/Write")
-    for one in (driver, wire.driver):
-        one.eof(UPSTREAM)
-        assert sum(told(second(one))[1] for _ in range(4)) == 1
+    grpc = GrpcDriver()
+    grpc.begin("/log/Write")
+    for connection in (driver, grpc.driver):
+        connection.eof(UPSTREAM)
+        assert sum(request_counts(next_bucket(connection))[1] for _ in range(4)) == 1
 
 
 @pytest.mark.parametrize("faults", [[], [fault("http_error", delayMs=60_000)], [fault("blackhole")]])
 def test_a_request_whose_client_leaves_unanswered_has_failed_once(faults: list[object]) -> None:
-    """Also while the service holds on to its end of the connection, as one that hangs does."""
+    """This holds even if the service keeps its end of the connection open, as a hung service does."""
     driver = EngineDriver(faults)  # type: ignore[arg-type]
-    driver.client(ASK)
+    driver.client(REQUEST)
     driver.advance(0.1)
     driver.eof(UPSTREAM)
-    cells = [second(driver) for _ in range(4)]
-    assert sum(cell.counts.get("type", {}).get("request", (0, 0))[1] for cell in cells) == 1
-    assert cells[-1].waiting.oldest_age_seconds == 0, "nobody waits any more"
+    buckets = [next_bucket(driver) for _ in range(4)]
+    assert sum(bucket.counts.get("type", {}).get("request", (0, 0))[1] for bucket in buckets) == 1
+    assert buckets[-1].waiting.oldest_age_seconds == 0, "no request is pending any more"
     assert driver.over is None
     driver.engine.on_abort()
-    assert second(driver).events == 0
+    assert next_bucket(driver).events == 0
 
 
-def test_a_client_that_only_ends_its_direction_is_answered() -> None:
+def test_a_client_that_half_closes_is_answered() -> None:
     driver = EngineDriver()
-    driver.client(ASK)
+    driver.client(REQUEST)
     driver.eof(UPSTREAM)
-    cells = [second(driver) for _ in range(4)]
-    assert cells[-1].waiting.oldest_age_seconds == 4, "however long that takes"
+    buckets = [next_bucket(driver) for _ in range(4)]
+    assert buckets[-1].waiting.oldest_age_seconds == 4, "however long that takes"
     driver.service(OK)
-    cells += [second(driver) for _ in range(2)]
-    assert [told(cell) for cell in cells] == [(0, 0, 0)] * 4 + [(1, 0, 1), (0, 0, 0)]
+    buckets += [next_bucket(driver) for _ in range(2)]
+    assert [request_counts(bucket) for bucket in buckets] == [(0, 0, 0)] * 4 + [(1, 0, 1), (0, 0, 0)]
 
 
-async def test_a_service_that_is_down_answers_nobody(world: ProxyProcessDriver) -> None:
-    with socket.socket() as nobody:
-        nobody.bind(("127.0.0.1", 0))
+async def test_requests_to_a_service_that_is_down_count_as_failed(world: ProxyProcessDriver) -> None:
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
         sock = listener()
-        own = f"127.0.0.1:{sock.getsockname()[1]}"
-        port = nobody.getsockname()[1]
-        await world.process.add_proxy(ProxySpec("down", own, f"127.0.0.1:{port}"), sock)
+        listen = f"127.0.0.1:{sock.getsockname()[1]}"
+        port = not_listening.getsockname()[1]
+        await world.process.add_proxy(ProxySpec("down", listen, f"127.0.0.1:{port}"), sock)
         for _ in range(10):
             reader, writer = await asyncio.open_connection(*sock.getsockname())
-            writer.write(ASK)
+            writer.write(REQUEST)
             assert await reader.read() == b""
             writer.close()
         await world.process.remove_proxy("down")
         sock.close()
-    seen: list[RequestTotals] = []
+    history: list[RequestTotals] = []
 
     def failed() -> int:
-        seen.extend(decode_totals(cell) for cell in world.process.take_buckets())
-        return sum(one.errors for one in seen)
+        history.extend(decode_totals(bucket) for bucket in world.process.take_buckets())
+        return sum(totals.errors for totals in history)
 
     await until(lambda: failed() >= 10)
-    assert sum(one.requests for one in seen) == 10
-    assert sum(one.answered for one in seen) == 0
+    assert sum(totals.requests for totals in history) == 10
+    assert sum(totals.answered for totals in history) == 0
 
 
-async def test_a_port_that_refuses_is_no_quiet_time_while_somebody_tries(world: ProxyProcessDriver) -> None:
-    """The kernel refuses, and tells nobody: what came before stands for those who still try."""
-    seen: list[RequestTotals] = []
+async def test_a_refusing_port_reports_failures_while_clients_keep_trying(world: ProxyProcessDriver) -> None:
+    """The kernel does not report refusals, so earlier arrivals serve as an estimate for the clients that still try."""
+    history: list[RequestTotals] = []
 
-    def look() -> list[RequestTotals]:
-        seen.extend(decode_totals(cell) for cell in world.process.take_buckets())
-        return seen
+    def poll() -> list[RequestTotals]:
+        history.extend(decode_totals(bucket) for bucket in world.process.take_buckets())
+        return history
 
-    async def ask() -> None:
+    async def keep_connecting() -> None:
         while True:
             with contextlib.suppress(ConnectionError):
                 reader, writer = await world.connect("echo")
@@ -142,23 +142,23 @@ async def test_a_port_that_refuses_is_no_quiet_time_while_somebody_tries(world: 
                 writer.close()
             await asyncio.sleep(0.02)
 
-    clients = asyncio.create_task(ask())
-    await until(lambda: sum(one.requests > 10 for one in look()) >= 2)
+    clients = asyncio.create_task(keep_connecting())
+    await until(lambda: sum(totals.requests > 10 for totals in poll()) >= 2)
     run = await world.inject("connection_refused", proxy="echo")
-    seen.clear()
-    await until(lambda: sum(one.errors > 10 for one in look()) >= 3)
+    history.clear()
+    await until(lambda: sum(totals.errors > 10 for totals in poll()) >= 3)
     clients.cancel()
     await world.process.revert(run)
-    seen.clear()
-    await until(lambda: [one.requests for one in look()[1:]] == [0, 0])
+    history.clear()
+    await until(lambda: [totals.requests for totals in poll()[1:]] == [0, 0])
 
 
-async def test_connections_that_a_fault_resets_at_once_are_no_quiet_time(world: ProxyProcessDriver) -> None:
-    seen: list[RequestTotals] = []
+async def test_connections_that_a_fault_resets_at_once_count_as_failed(world: ProxyProcessDriver) -> None:
+    history: list[RequestTotals] = []
 
     def failed() -> int:
-        seen.extend(decode_totals(cell) for cell in world.process.take_buckets())
-        return sum(one.errors for one in seen)
+        history.extend(decode_totals(bucket) for bucket in world.process.take_buckets())
+        return sum(totals.errors for totals in history)
 
     await world.get()
     await world.inject("reset_peer")
@@ -166,4 +166,4 @@ async def test_connections_that_a_fault_resets_at_once_are_no_quiet_time(world: 
         with pytest.raises((OSError, EOFError)):
             await world.get()
     await until(lambda: failed() >= 10)
-    assert sum(one.requests for one in seen) == 11
+    assert sum(totals.requests for totals in history) == 11

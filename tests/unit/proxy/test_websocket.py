@@ -1,4 +1,4 @@
-"""The fault of WebSocket messages by events; frames are written and read by a library of others."""
+"""Tests of the WebSocket fault in the engine, with frames masked by a third-party library."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PING = 9
 
 
 def frame(payload: bytes, opcode: int = TEXT, *, masked: bool = False, last: bool = True, rsv: int = 0) -> bytes:
-    """RFC 6455, 5.2."""
+    """Encode a frame (RFC 6455, section 5.2)."""
     size = len(payload)
     length = bytes([size]) if size < 126 else b"\x7e" + (size % 65536).to_bytes(2, "big")
     if size > 65535:
@@ -41,9 +41,9 @@ def frame(payload: bytes, opcode: int = TEXT, *, masked: bool = False, last: boo
     return head + MASK + bytes(data)
 
 
-def frames(data: bytes) -> list[tuple[int, bytes]]:
-    """(opcode, payload) of each frame; fails if the last one is not whole."""
-    found = []
+def parse_frames(data: bytes) -> list[tuple[int, bytes]]:
+    """Return the opcode and payload of each frame. The last frame must be complete."""
+    parsed = []
     while data:
         size = data[1] & 0x7F
         start = 2
@@ -55,13 +55,13 @@ def frames(data: bytes) -> list[tuple[int, bytes]]:
         assert len(payload) == size
         if mask:
             websocket_mask(mask, payload)
-        found.append((data[0] & 0x0F, bytes(payload)))
+        parsed.append((data[0] & 0x0F, bytes(payload)))
         data = data[start + len(mask) + size :]
-    return found
+    return parsed
 
 
-def opened(*faults: Any, before: bool = True) -> EngineDriver:
-    """A connection after its upgrade; `before`: the faults were on already."""
+def upgraded_connection(*faults: Any, before: bool = True) -> EngineDriver:
+    """Return an upgraded connection. With `before`, the faults were already active during the upgrade."""
     driver = EngineDriver(faults if before else ())
     driver.client(UPGRADE)
     driver.service(SWITCHED)
@@ -74,20 +74,20 @@ def opened(*faults: Any, before: bool = True) -> EngineDriver:
 @pytest.mark.parametrize("before", [True, False])
 def test_messages_are_dropped_whole(before: bool) -> None:
     drop = fault("websocket", action="drop", probability=0.5, seed=4)
-    driver = opened(drop, before=before)
+    driver = upgraded_connection(drop, before=before)
     for number in range(40):
         driver.service(frame(b"%d" % number, last=False) + frame(b"", PING) + frame(b"!" * 300, CONTINUED))
         driver.client(frame(b"hello", masked=True))
-    got = frames(driver.sent[DOWNSTREAM])
-    firsts = [int(payload) for opcode, payload in got if opcode == TEXT]
+    received = parse_frames(driver.sent[DOWNSTREAM])
+    firsts = [int(payload) for opcode, payload in received if opcode == TEXT]
     assert 10 < len(firsts) < 30
-    assert [payload for opcode, payload in got if opcode == CONTINUED] == [b"!" * 300] * len(firsts)
-    assert sum(opcode == PING for opcode, _ in got) == 40, "control frames are no messages"
-    assert frames(driver.sent[UPSTREAM]) == [(TEXT, b"hello")] * 40
+    assert [payload for opcode, payload in received if opcode == CONTINUED] == [b"!" * 300] * len(firsts)
+    assert sum(opcode == PING for opcode, _ in received) == 40, "control frames are no messages"
+    assert parse_frames(driver.sent[UPSTREAM]) == [(TEXT, b"hello")] * 40
     assert drop.effect.report() == {"touched": 40 - len(firsts), "messages": 40 - len(firsts), "passed": len(firsts)}
 
 
-def test_a_connection_without_compression_is_asked_for() -> None:
+def test_compression_is_removed_from_the_upgrade_request() -> None:
     driver = EngineDriver([fault("websocket")])
     driver.client(UPGRADE)
     assert b"permessage-deflate" not in driver.sent[UPSTREAM]
@@ -96,108 +96,108 @@ def test_a_connection_without_compression_is_asked_for() -> None:
 
 def test_compressed_messages_are_not_dropped_as_later_ones_need_them() -> None:
     drop = fault("websocket", action="drop", probability=1.0)
-    driver = opened(drop, before=False)
+    driver = upgraded_connection(drop, before=False)
     driver.service(frame(b"x", rsv=0x40))
-    assert frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"x")]
+    assert parse_frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"x")]
     assert drop.effect.report() == {"touched": 0, "skipped_deflate": 1}
 
 
 def test_messages_are_delayed_in_order() -> None:
     slow = fault("websocket", action="delay", delayMs=500, probability=0.5, seed=2)
-    driver = opened(slow)
+    driver = upgraded_connection(slow)
     for number in range(20):
         driver.service(frame(b"%d" % number))
-    now = [int(payload) for _, payload in frames(driver.sent[DOWNSTREAM])]
-    assert now == list(range(len(now)))
+    undelayed = [int(payload) for _, payload in parse_frames(driver.sent[DOWNSTREAM])]
+    assert undelayed == list(range(len(undelayed)))
     driver.advance(0.6)
-    assert [int(payload) for _, payload in frames(driver.sent[DOWNSTREAM])] == list(range(20))
+    assert [int(payload) for _, payload in parse_frames(driver.sent[DOWNSTREAM])] == list(range(20))
     assert slow.effect.report()["touched"] > 3
 
 
-def test_messages_are_damaged_within() -> None:
+def test_message_payloads_are_corrupted() -> None:
     damage = fault("websocket", action="corrupt", rate=0.05, direction="both", probability=1.0)
-    driver = opened(damage)
+    driver = upgraded_connection(damage)
     driver.service(frame(b"a" * 1000))
     driver.client(frame(b"b" * 1000, masked=True))
     for direction, letter in ((DOWNSTREAM, b"a"), (UPSTREAM, b"b")):
-        ((_, payload),) = frames(driver.sent[direction])
-        wrong = sum(byte != letter[0] for byte in payload)
+        ((_, payload),) = parse_frames(driver.sent[direction])
+        changed_bytes = sum(byte != letter[0] for byte in payload)
         assert payload[0] != letter[0]
-        assert 20 < wrong < 100
+        assert 20 < changed_bytes < 100
     assert damage.effect.report()["messages"] == 2
 
 
 @pytest.mark.parametrize("idle", [{"action": "delay", "delayMs": 0}, {"action": "corrupt"}])
-def test_what_changes_nothing_has_touched_nothing(idle: dict[str, object]) -> None:
+def test_a_fault_that_changes_nothing_reports_no_effect(idle: dict[str, object]) -> None:
     same = fault("websocket", probability=1.0, **idle)
-    driver = opened(same)
+    driver = upgraded_connection(same)
     driver.service(frame(b""))
-    assert frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"")]
+    assert parse_frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"")]
     assert same.effect.report() == {"touched": 0, "passed": 1}
 
 
 def test_both_ends_get_the_close_code() -> None:
     close = fault("websocket", action="close", closeCode=4001, probability=1.0)
-    driver = opened(close)
+    driver = upgraded_connection(close)
     driver.client(frame(b"question", masked=True))
     driver.service(frame(b"answer"))
-    assert frames(driver.sent[DOWNSTREAM]) == [(CLOSE, (4001).to_bytes(2, "big"))]
-    assert frames(driver.sent[UPSTREAM])[1:] == [(CLOSE, (4001).to_bytes(2, "big"))]
+    assert parse_frames(driver.sent[DOWNSTREAM]) == [(CLOSE, (4001).to_bytes(2, "big"))]
+    assert parse_frames(driver.sent[UPSTREAM])[1:] == [(CLOSE, (4001).to_bytes(2, "big"))]
     assert driver.over is Close
-    half = opened(fault("websocket", action="close", probability=1.0))
+    half = upgraded_connection(fault("websocket", action="close", probability=1.0))
     half.client(frame(b"question", masked=True)[:7])
     half.service(frame(b"answer"))
     assert len(half.sent[UPSTREAM]) == 7, "nothing is put into a frame"
 
 
-def test_only_the_connections_that_match_are_touched() -> None:
+def test_only_matching_connections_are_affected() -> None:
     drop = fault("websocket", match={"path": "/other"}, probability=1.0)
-    driver = opened(drop)
+    driver = upgraded_connection(drop)
     driver.service(frame(b"x"))
-    assert frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"x")]
+    assert parse_frames(driver.sent[DOWNSTREAM]) == [(TEXT, b"x")]
     error = fault("http_error")
-    late = opened(error, before=False)
+    late = upgraded_connection(error, before=False)
     late.client(frame(b"x", masked=True))
     assert error.effect.report() == {"touched": 0, "skipped_websock": 1}
 
 
-def test_what_the_client_sends_behind_its_request_is_not_lost() -> None:
-    for kind in ([], [fault("websocket", direction="upstream", probability=1.0)]):
-        driver = EngineDriver(kind)
+def test_data_sent_right_after_the_upgrade_request_is_not_lost() -> None:
+    for faults in ([], [fault("websocket", direction="upstream", probability=1.0)]):
+        driver = EngineDriver(faults)
         driver.client(UPGRADE + frame(b"early", masked=True)[:3])
         driver.service(SWITCHED + frame(b"welcome"))
         driver.client(frame(b"early", masked=True)[3:] + frame(b"", PING, masked=True))
-        got = driver.sent[UPSTREAM].partition(b"\r\n\r\n")[2]
-        assert frames(got) == ([] if kind else [(TEXT, b"early")]) + [(PING, b"")]
+        after_upgrade = driver.sent[UPSTREAM].partition(b"\r\n\r\n")[2]
+        assert parse_frames(after_upgrade) == ([] if faults else [(TEXT, b"early")]) + [(PING, b"")]
         assert driver.sent[DOWNSTREAM] == SWITCHED + frame(b"welcome")
 
 
-def test_another_protocol_that_needs_more_before_it_answers_gets_it() -> None:
+def test_early_data_of_another_upgraded_protocol_is_forwarded() -> None:
     driver = EngineDriver([fault("websocket", match={"path": "/other"})])
-    asked = request("GET", "/", Connection="Upgrade", Upgrade="raw") + b"\0more"
-    driver.client(asked)
-    assert driver.sent[UPSTREAM] == asked
+    upgrade = request("GET", "/", Connection="Upgrade", Upgrade="raw") + b"\0more"
+    driver.client(upgrade)
+    assert driver.sent[UPSTREAM] == upgrade
 
 
 MESSAGES = st.lists(st.tuples(st.booleans(), st.integers(0, 70_000), st.booleans()), max_size=8)
-PLACES = st.lists(st.integers(0, 300_000), max_size=20)
+SPLIT_OFFSETS = st.lists(st.integers(0, 300_000), max_size=20)
 
 
-@given(MESSAGES, PLACES, st.integers(0, 1 << 30))
+@given(MESSAGES, SPLIT_OFFSETS, st.integers(0, 1 << 30))
 @settings(max_examples=100, deadline=None)
-def test_a_fault_that_comes_and_goes_leaves_whole_frames(messages, places, seed) -> None:
-    chance = random.Random(seed)
+def test_toggling_a_fault_leaves_complete_frames(messages, offsets, seed) -> None:
+    rng = random.Random(seed)
     drop = fault("websocket", seed, probability=0.5)
-    driver = opened(drop, before=False)
+    driver = upgraded_connection(drop, before=False)
     sent = [
-        frame(json.dumps([n, "x" * size]).encode(), TEXT if text else 2, last=whole)
-        for n, (text, size, whole) in enumerate(messages)
+        frame(json.dumps([n, "x" * size]).encode(), TEXT if text else 2, last=is_final)
+        for n, (text, size, is_final) in enumerate(messages)
     ]
-    for piece in split_at(b"".join(sent), places):
-        driver.set_faults(*([drop] if chance.random() < 0.5 else []))
+    for piece in split_at(b"".join(sent), offsets):
+        driver.set_faults(*([drop] if rng.random() < 0.5 else []))
         driver.service(piece)
     driver.set_faults()
-    got = frames(driver.sent[DOWNSTREAM])
-    numbers = [json.loads(payload)[0] for _, payload in got]
+    received = parse_frames(driver.sent[DOWNSTREAM])
+    numbers = [json.loads(payload)[0] for _, payload in received]
     assert numbers == sorted(set(numbers))
     assert len(numbers) + drop.effect.report()["touched"] == len(messages)

@@ -1,4 +1,4 @@
-"""A service that speaks HTTP/2 to a gateway, and means harm."""
+"""Tests of the HTTP/2 bridge against a malicious service."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from raftchaos.proxy.protocols.http2 import bridge
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 
 
-@pytest.mark.parametrize("way", ["pings", "headers"])
-async def test_it_cannot_fill_the_memory(way: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("flood", ["pings", "headers"])
+async def test_a_service_cannot_exhaust_memory(flood: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bridge, "_MAX_BUFFERED_BYTES", 100_000)
     encoder = hpack.Encoder()
     blocks = (encoder.encode([(":status", "103"), *[("link", "x" * 2000)] * 5]) for _ in range(20))
@@ -21,16 +21,16 @@ async def test_it_cannot_fill_the_memory(way: str, monkeypatch: pytest.MonkeyPat
         "pings": http2_codec.encode_frame(http2_codec.PING, 0, 0, bytes(8)) * 10_000,
         "headers": b"".join(http2_codec.encode_frame(http2_codec.HEADERS, 0x4, 1, block) for block in blocks),
     }
-    ours, theirs = socket.socketpair()
-    with theirs:
-        transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=ours)
+    proxy_socket, service_socket = socket.socketpair()
+    with service_socket:
+        transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=proxy_socket)
         try:
-            between = bridge.Http2Bridge(asyncio.Protocol(), transport)
-            between.connection_made(transport)
-            between.write(b"GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
-            between.data_received(http2_codec.encode_frame(http2_codec.PING, 0, 0, bytes(8)))
+            http2_bridge = bridge.Http2Bridge(asyncio.Protocol(), transport)
+            http2_bridge.connection_made(transport)
+            http2_bridge.write(b"GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
+            http2_bridge.data_received(http2_codec.encode_frame(http2_codec.PING, 0, 0, bytes(8)))
             assert not transport.is_closing()
-            between.data_received(frames[way])
+            http2_bridge.data_received(frames[flood])
             assert transport.is_closing()
         finally:
             transport.abort()

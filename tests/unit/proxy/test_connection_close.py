@@ -1,4 +1,4 @@
-"""How a connection ends is told to its other end as it would be without a proxy."""
+"""Tests that each end of a connection sees the other end close as it would without a proxy."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import listener, request
 from tests.support.waiting import until
 
-RESET = b"\1\0\0\0\0\0\0\0"  # struct linger: closing sends RST
+LINGER_RESET = b"\1\0\0\0\0\0\0\0"  # A `struct linger` with which closing sends RST.
 
 
 @contextlib.asynccontextmanager
 async def both_ends(process: ProxySupervisor) -> AsyncIterator[tuple[socket.socket, socket.socket]]:
-    """A client's socket, and that of the service behind a proxy, once they are connected."""
+    """Yield the sockets of a client and a service that are connected through a proxy."""
     loop = asyncio.get_running_loop()
     with listener() as sock, listener() as server, socket.socket() as client:
-        own, upstream = (f"127.0.0.1:{each.getsockname()[1]}" for each in (sock, server))
-        await process.add_proxy(ProxySpec("ends", own, upstream), sock)
+        listen, upstream = (f"127.0.0.1:{endpoint.getsockname()[1]}" for endpoint in (sock, server))
+        await process.add_proxy(ProxySpec("ends", listen, upstream), sock)
         server.setblocking(False)
         client.setblocking(False)
         async with asyncio.timeout(30):
@@ -39,23 +39,23 @@ async def both_ends(process: ProxySupervisor) -> AsyncIterator[tuple[socket.sock
 
 
 @pytest.mark.parametrize("sent", [b"\0 a file", request("PUT", "/a", b"half of it")[:-5]])
-async def test_a_service_learns_that_its_client_broke_off(process: ProxySupervisor, sent: bytes) -> None:
-    """Else it would take half a file for a whole one."""
+async def test_a_client_reset_reaches_the_service(process: ProxySupervisor, sent: bytes) -> None:
+    """Otherwise the service would mistake half a file for a complete one."""
     loop = asyncio.get_running_loop()
     async with both_ends(process) as (client, service):
         await loop.sock_sendall(client, sent)
         assert await loop.sock_recv(service, 1000) == sent
-        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
         client.close()
         with pytest.raises(ConnectionResetError):
             await loop.sock_recv(service, 1000)
 
 
-async def test_an_answer_arrives_though_the_service_took_only_the_head(process: ProxySupervisor) -> None:
-    """It breaks the connection as more comes: our next write fails before we have read the answer."""
+async def test_a_response_arrives_although_the_service_read_only_the_request_head(process: ProxySupervisor) -> None:
+    """The service resets when more data arrives, so the proxy's next write fails before it has read the response."""
     loop = asyncio.get_running_loop()
     head = request("PUT", "/a", Content_Length="1000000")
-    answer = b"HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+    response = b"HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
     async with both_ends(process) as (client, service):
         await loop.sock_sendall(client, head + b"x" * 1000)
         assert await loop.sock_recv(service, len(head)) == head
@@ -65,8 +65,8 @@ async def test_an_answer_arrives_though_the_service_took_only_the_head(process: 
             stat = Path(f"/proc/{process.pid}/stat")
             await until(lambda: stat.read_text().rpartition(")")[2].split()[0] == "T")
             await loop.sock_sendall(client, b"x" * 1000)
-            await loop.sock_sendall(service, answer)
+            await loop.sock_sendall(service, response)
             service.close()
         finally:
             os.kill(process.pid, signal.SIGCONT)
-        assert await loop.sock_recv(client, 1000) == answer
+        assert await loop.sock_recv(client, 1000) == response

@@ -1,4 +1,4 @@
-"""Each port that speaks HTTP, and all of its routes: nothing that a stranger sends is read before he is refused."""
+"""Tests that no route of any HTTP server reads a request's body before refusing an unauthenticated caller."""
 
 from __future__ import annotations
 
@@ -27,24 +27,24 @@ from tests.support.api.secured_peer import secured_peer
 from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry
 
-PROVING = {"POST /api/v1/join", "POST /api/v1/session"}
-OPEN = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}
+LOGIN_ROUTES = {"POST /api/v1/join", "POST /api/v1/session"}
+PUBLIC_PATHS = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}
 
 
 @pytest.fixture(params=["peer", "console", "toxiproxy", "operator"])
 async def door(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[HttpServer, int, bool, str]]:
-    """A port, its number, whether it speaks TLS, and how a stranger calls it."""
-    opened = []
+    """A server, its port, whether it uses TLS, and the `Host` header of an unauthorized caller."""
+    servers = []
     listen = HttpServer.listen
 
-    async def noted(self: HttpServer, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
-        number = await listen(self, host, port, tls)
-        opened.append((self, number, tls is not None))
-        return number
+    async def recording_listen(self: HttpServer, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
+        bound_port = await listen(self, host, port, tls)
+        servers.append((self, bound_port, tls is not None))
+        return bound_port
 
-    monkeypatch.setattr(HttpServer, "listen", noted)
+    monkeypatch.setattr(HttpServer, "listen", recording_listen)
     async with AsyncExitStack() as stack:
         if request.param == "toxiproxy":
             api = ToxiproxyApiDriver(tmp_path)
@@ -65,28 +65,30 @@ async def door(
                 client = await stack.enter_async_context(Client(credentials=Credentials(socket=peer.socket)))
                 await stack.enter_async_context(ConsoleServer(client).serving("127.0.0.1", 0))
         yield (
-            *opened[-1],
+            *servers[-1],
             "stranger.example" if request.param == "toxiproxy" else "localhost",
-        )  # there nobody has a name
+        )  # The toxiproxy API has no authentication.
 
 
-async def test_no_body_of_a_stranger_is_read_before_he_is_refused(door: tuple[HttpServer, int, bool, str]) -> None:
-    """It does not come, so whoever reads it waits. Where strangers say who they are, it is at least not expanded."""
-    port, number, tls, host = door
-    trusting = ssl.create_default_context()
-    trusting.check_hostname = False
-    trusting.verify_mode = ssl.CERT_NONE
-    routes = [(route.method, route.resource.canonical) for route in port.router.routes() if route.resource]
+async def test_an_unauthenticated_request_is_refused_before_its_body_is_read(
+    door: tuple[HttpServer, int, bool, str],
+) -> None:
+    """The body is never sent, so a route that reads it hangs. Login routes must at least not decompress it."""
+    server, port, tls, host = door
+    client_context = ssl.create_default_context()
+    client_context.check_hostname = False
+    client_context.verify_mode = ssl.CERT_NONE
+    routes = [(route.method, route.resource.canonical) for route in server.router.routes() if route.resource]
     assert routes
     for method, path in routes:
-        asked = f"{'POST' if method == '*' else method} {re.sub('{.*?}', 'x', path)}"
-        told = f"Host: {host}\r\nContent-Type: application/json\r\nContent-Length: 9999"
-        if asked in PROVING:
-            told += "\r\nContent-Encoding: gzip"
-        reader, writer = await asyncio.open_connection("127.0.0.1", number, ssl=trusting if tls else None)
-        writer.write(f"{asked} HTTP/1.1\r\n{told}\r\n\r\n".encode())
+        route_line = f"{'POST' if method == '*' else method} {re.sub('{.*?}', 'x', path)}"
+        headers = f"Host: {host}\r\nContent-Type: application/json\r\nContent-Length: 9999"
+        if route_line in LOGIN_ROUTES:
+            headers += "\r\nContent-Encoding: gzip"
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client_context if tls else None)
+        writer.write(f"{route_line} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
         async with asyncio.timeout(limits.HTTP_BODY_TIMEOUT / 2):
             status = int((await reader.readline()).split()[1])
         writer.transport.abort()
-        refused = (400,) if asked in PROVING else (401, 403, 429)
-        assert status in refused or (method == "GET" and path in OPEN), (asked, status)
+        refused = (400,) if route_line in LOGIN_ROUTES else (401, 403, 429)
+        assert status in refused or (method == "GET" and path in PUBLIC_PATHS), (route_line, status)

@@ -1,6 +1,4 @@
-"""What the answers of services and of the monitoring mean: in order, wrong with the reason, or unknown."""
-
-# ruff: noqa: E501 - a case is a line
+"""Tests of how responses of services and monitoring systems are evaluated: as good, failed or inconclusive."""
 
 from __future__ import annotations
 
@@ -56,8 +54,8 @@ from raftchaos.probes.prometheus import (
 from raftchaos.probes.response import HttpResponse
 
 
-def http(status: int = 200, body: str = "", *, whole: bool = True, **headers: str) -> HttpResponse:
-    return HttpResponse(status, CIMultiDict(headers), body, whole)
+def http(status: int = 200, body: str = "", *, is_complete: bool = True, **headers: str) -> HttpResponse:
+    return HttpResponse(status, CIMultiDict(headers), body, is_complete)
 
 
 def raised_failure(check: Callable[..., object], *arguments: object) -> ProbeFailure:
@@ -69,7 +67,7 @@ def raised_failure(check: Callable[..., object], *arguments: object) -> ProbeFai
 
 SHOP = json.dumps({"up": True, "count": 1, "items": [{"name": "a"}, {"name": "b"}]})
 
-HTTP: list[tuple[HttpExpected, HttpResponse, ProbeFailure | None]] = [
+HTTP_CASES: list[tuple[HttpExpected, HttpResponse, ProbeFailure | None]] = [
     (HttpExpected(), http(204), None),
     (HttpExpected(), http(404), UnexpectedStatus(404, ("2xx",))),
     (HttpExpected(), http(302, Location="/a"), UnexpectedStatus(302, ("2xx",), redirect="/a")),
@@ -99,13 +97,15 @@ HTTP: list[tuple[HttpExpected, HttpResponse, ProbeFailure | None]] = [
 ]
 
 
-@pytest.mark.parametrize(("expected", "answer", "failure"), HTTP)
-def test_an_answer_over_http(expected: HttpExpected, answer: HttpResponse, failure: ProbeFailure | None) -> None:
-    assert check_response(expected, answer) == failure
+@pytest.mark.parametrize(("expected", "response", "failure"), HTTP_CASES)
+def test_an_http_response_is_checked_against_the_expectation(
+    expected: HttpExpected, response: HttpResponse, failure: ProbeFailure | None
+) -> None:
+    assert check_response(expected, response) == failure
 
 
-def test_what_is_too_long_proves_nothing() -> None:
-    partial_body = http(body='{"a', whole=False)
+def test_a_truncated_body_is_inconclusive() -> None:
+    partial_body = http(body='{"a', is_complete=False)
     with_json_path = HttpExpected(body=BodyExpected(json_path="$.a"))
     assert raised_failure(check_response, with_json_path, partial_body) == JsonBodyTooLarge(limits.MAX_PROBE_BODY_BYTES)
     with_text = HttpExpected(body=BodyExpected(contains="ok"))
@@ -113,7 +113,7 @@ def test_what_is_too_long_proves_nothing() -> None:
     assert failure == BodyPartlySearched(TextNotFound('{"a', "ok"), limits.MAX_PROBE_BODY_BYTES)
 
 
-def test_latency_is_judged_without_a_limit_too() -> None:
+def test_latency_fails_only_above_a_limit() -> None:
     assert check_latency(None, 1e6) is None
     assert check_latency(100, 99) is None
     assert check_latency(100, 250) == SlowResponse(250, 100)
@@ -127,7 +127,7 @@ def vector(*values: str) -> list[dict[str, Any]]:
     return [{"metric": {"__name__": "up", "job": f"j{i}"}, "value": [0, value]} for i, value in enumerate(values)]
 
 
-VALUES: list[tuple[PrometheusExpected, HttpResponse, ProbeFailure | None]] = [
+QUERY_CASES: list[tuple[PrometheusExpected, HttpResponse, ProbeFailure | None]] = [
     (PrometheusExpected(below=2), prometheus([0, "1"], "scalar"), None),
     (PrometheusExpected(below=1), prometheus([0, "1"], "scalar"), MetricOutOfRange(1, "below", 1)),
     (PrometheusExpected(below=1), prometheus([0, "+Inf"], "scalar"), MetricOutOfRange("inf", "below", 1)),
@@ -136,7 +136,7 @@ VALUES: list[tuple[PrometheusExpected, HttpResponse, ProbeFailure | None]] = [
     (PrometheusExpected(equals=1), prometheus(vector("1", "NaN", "0")), MetricOutOfRange(0, "equals", 1, '{job="j2"}')),
 ]
 
-NO_VALUES = [
+INCONCLUSIVE_QUERIES = [
     (prometheus([]), EmptyQueryResult()),
     (prometheus(vector("1", "NaN")), NonNumericSample("nan", '{job="j1"}')),
     (prometheus([0, "NaN"], "scalar"), NonNumericSample("nan")),
@@ -148,15 +148,15 @@ NO_VALUES = [
 ]
 
 
-@pytest.mark.parametrize(("expected", "answer", "failure"), VALUES)
-def test_the_values_of_a_query(
-    expected: PrometheusExpected, answer: HttpResponse, failure: ProbeFailure | None
+@pytest.mark.parametrize(("expected", "response", "failure"), QUERY_CASES)
+def test_query_values_are_checked_against_their_bounds(
+    expected: PrometheusExpected, response: HttpResponse, failure: ProbeFailure | None
 ) -> None:
-    assert check_values(expected, parse_query_values(answer)) == failure
+    assert check_values(expected, parse_query_values(response)) == failure
 
 
 @pytest.mark.parametrize(
-    ("body", "found"),
+    ("body", "number"),
     [
         ('{"a": [7]}', 7.0),
         ('{"a": ["7"]}', None),
@@ -166,14 +166,14 @@ def test_the_values_of_a_query(
         ("busy", None),
     ],
 )
-def test_only_a_number_of_an_answer_is_known_to_conditions(body: str, found: float | None) -> None:
-    assert number_at("$.a[0]", http(body=body)) == found
+def test_only_a_json_number_is_available_to_conditions(body: str, number: float | None) -> None:
+    assert number_at("$.a[0]", http(body=body)) == number
 
 
-@pytest.mark.parametrize(("answer", "failure"), NO_VALUES)
-def test_a_query_without_a_number_proves_nothing(answer: HttpResponse, failure: ProbeFailure | None) -> None:
+@pytest.mark.parametrize(("response", "failure"), INCONCLUSIVE_QUERIES)
+def test_a_query_without_a_number_is_inconclusive(response: HttpResponse, failure: ProbeFailure | None) -> None:
     with pytest.raises(ProbeUnavailableError) as caught:
-        check_values(PrometheusExpected(equals=1), parse_query_values(answer))
+        check_values(PrometheusExpected(equals=1), parse_query_values(response))
     assert caught.value.failure == failure
 
 
@@ -197,10 +197,10 @@ def test_alerts_of_a_prometheus() -> None:
 
 def test_alerts_of_an_alertmanager() -> None:
     times = {"updatedAt": "1970-01-01T00:00:07.5Z", "endsAt": "1970-01-01T00:04:00Z"}
-    answer = http(body=json.dumps([{"labels": {"alertname": "Errors", "severity": "page"}, **times}]))
+    response = http(body=json.dumps([{"labels": {"alertname": "Errors", "severity": "page"}, **times}]))
     failure = AlertFiring("Errors", '{severity="page"}')
-    assert evaluate_alertmanager_alerts(answer, ["Errors"], {}) == (failure, 240, 7.5)
-    assert evaluate_alertmanager_alerts(answer, ["Others"], {}) == (None, 0, 7.5)
+    assert evaluate_alertmanager_alerts(response, ["Errors"], {}) == (failure, 240, 7.5)
+    assert evaluate_alertmanager_alerts(response, ["Others"], {}) == (None, 0, 7.5)
 
 
 def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:
@@ -212,22 +212,25 @@ def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:
 
 
 def test_pods_that_are_not_ready() -> None:
-    question = KubernetesProber(
+    prober = KubernetesProber(
         KubernetesParameters(), KubernetesExpected(not_ready_at_most=0), DirectAccess(ProbePolicy())
     )
     finished = {"metadata": {"uid": "job"}, "status": {"phase": "Succeeded"}}
-    assert question.check_pods([pod("a"), finished]) is None
-    assert question.check_pods([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
+    assert prober.check_pods([pod("a"), finished]) is None
+    assert prober.check_pods([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
 
 
-def test_ready_pods_and_their_restarts_since_the_first_answer() -> None:
+def test_ready_pods_and_their_restarts_since_the_first_check() -> None:
     expect = KubernetesExpected(ready_at_least=2, restarts_at_most=1)
-    question = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))
-    few = CountOutOfRange("readyPods", 1, minimum=2)
-    assert question.check_pods([pod("a", 7), pod("b", ready=False), {"metadata": {"uid": "c"}, "status": {}}]) == few
-    assert question.check_pods([pod("a", 8), pod("b")]) is None
-    many = CountOutOfRange("restarts", 2, maximum=1)
-    assert question.check_pods([pod("a", 8), pod("new", 1)]) == many
+    prober = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))
+    too_few_ready = CountOutOfRange("readyPods", 1, minimum=2)
+    assert (
+        prober.check_pods([pod("a", 7), pod("b", ready=False), {"metadata": {"uid": "c"}, "status": {}}])
+        == too_few_ready
+    )
+    assert prober.check_pods([pod("a", 8), pod("b")]) is None
+    too_many_restarts = CountOutOfRange("restarts", 2, maximum=1)
+    assert prober.check_pods([pod("a", 8), pod("new", 1)]) == too_many_restarts
 
 
 def _endless() -> str:
@@ -235,16 +238,16 @@ def _endless() -> str:
         pass
 
 
-def test_a_judgement_that_never_ends_is_ended() -> None:
-    began = time.process_time()
+def test_an_endless_evaluation_is_interrupted() -> None:
+    start = time.process_time()
     assert raised_failure(call_with_cpu_limit, _endless) == EvaluationTimeout(1000 * limits.PROBE_CHECK_CPU_SECONDS)
-    assert time.process_time() - began < 10 * limits.PROBE_CHECK_CPU_SECONDS
+    assert time.process_time() - start < 10 * limits.PROBE_CHECK_CPU_SECONDS
     failure = raised_failure(call_with_cpu_limit, check_text, TextExpected(matches="a[ab]{900}c"), "ab" * 50_000)
     assert failure.code in ("patternTooExpensive", "evaluationTimeout")
     assert call_with_cpu_limit(check_text, TextExpected(matches="a+$"), "aa") is None
 
 
-def test_what_is_told_of_a_text_is_short() -> None:
+def test_an_excerpt_is_short_and_on_one_line() -> None:
     assert excerpt("a\n b") == "a b"
     assert len(excerpt("a" * 1_000_000)) < 70
 

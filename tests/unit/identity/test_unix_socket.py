@@ -1,4 +1,4 @@
-"""The place of the local user's socket follows from the address."""
+"""Tests of the local user's Unix socket, whose path is derived from the peer's address, and of private files."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ from raftchaos.identity import private_files, unix_socket
 
 @pytest.fixture(autouse=True)
 def folders(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Path]]:
-    """Below a short path: that of a socket has 107 bytes at most, of which `tmp_path` takes too many."""
+    """Socket folders with short paths. A socket's path has at most 107 bytes, and `tmp_path` is too long."""
     with tempfile.TemporaryDirectory() as folder:
-        found = [Path(folder, "run", "none", "raftchaos"), Path(folder, "raftchaos-1")]
-        monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: found)
-        yield found
+        candidates = [Path(folder, "run", "none", "raftchaos"), Path(folder, "raftchaos-1")]
+        monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: candidates)
+        yield candidates
 
 
 @contextlib.contextmanager
 def listening(path: Path) -> Iterator[None]:
-    with socket.socket(socket.AF_UNIX) as found:
-        found.bind(str(path))
-        found.listen(1)
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.bind(str(path))
+        sock.listen(1)
         yield
 
 
-def test_both_sides_find_it(folders: list[Path]) -> None:
+def test_server_and_client_derive_the_same_socket_path(folders: list[Path]) -> None:
     assert unix_socket.find_socket("127.0.0.1:7480") is None
     path = unix_socket.server_socket_path("0.0.0.0:7480")
     with listening(path):
@@ -46,7 +46,7 @@ def test_both_sides_find_it(folders: list[Path]) -> None:
         assert unix_socket.find_socket("127.0.0.1:7481") is None
         assert unix_socket.find_socket("127.0.0.2:7480") is None
         assert unix_socket.find_socket("[::1]:7480") is None, "another peer may have that port"
-        folders[1].chmod(0o777)  # others might have put something there
+        folders[1].chmod(0o777)  # Other users could have put a socket there.
         assert unix_socket.find_socket("127.0.0.1:7480") is None
         with pytest.raises(HostEnvironmentError, match="other users can access"):
             unix_socket.server_socket_path("127.0.0.1:7480")
@@ -63,7 +63,8 @@ def test_an_address_means_another_peer_in_another_network_namespace(
 ) -> None:
     path = unix_socket.server_socket_path("127.0.0.1:7480")
     with listening(path):
-        monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path)  # a file of another number
+        # A file with another inode number stands for another namespace.
+        monkeypatch.setattr(unix_socket, "_NETWORK_NAMESPACE", tmp_path)
         assert unix_socket.find_socket("127.0.0.1:7480") is None
         assert unix_socket.server_socket_path("127.0.0.1:7480") != path
 
@@ -82,26 +83,24 @@ def test_a_long_host_has_a_short_name() -> None:
     assert unix_socket.server_socket_path("[::1]:7480").name.startswith("::1-7480.")
 
 
-def test_root_finds_the_socket_of_a_service_and_of_nobody_else(
-    folders: list[Path], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_root_finds_the_socket_of_a_service_user(folders: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     path = unix_socket.server_socket_path("127.0.0.1:7480")
     monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[1])
     with listening(path):
         owner = folders[1].stat().st_uid
         for user in (owner + 1, 0):
             monkeypatch.setattr(unix_socket.os, "geteuid", lambda user=user: user)
-            found = unix_socket.find_socket("127.0.0.1:7480")
-            assert (found == path) is (user == 0)
+            socket_path = unix_socket.find_socket("127.0.0.1:7480")
+            assert (socket_path == path) is (user == 0)
         monkeypatch.setattr(unix_socket, "_SERVICE_DIRECTORY", folders[0])
         assert (unix_socket.find_socket("127.0.0.1:7480") == path) is (owner == 0)
 
 
-def test_a_socket_that_a_killed_peer_has_left_is_nobodys(tmp_path: Path) -> None:
+def test_the_stale_socket_of_a_killed_peer_is_ignored(tmp_path: Path) -> None:
     path = unix_socket.server_socket_path("127.0.0.1:7480")
     with listening(path):
         unix_socket.remove_stale_socket("127.0.0.1:7480")
-        assert unix_socket.find_socket("127.0.0.1:7480") == path, "it lives"
+        assert unix_socket.find_socket("127.0.0.1:7480") == path, "the socket of a running peer is kept"
     assert path.is_socket()
     assert unix_socket.find_socket("127.0.0.1:7480") is None
     with listening(tmp_path / "new"):
@@ -111,20 +110,20 @@ def test_a_socket_that_a_killed_peer_has_left_is_nobodys(tmp_path: Path) -> None
     assert not path.exists()
 
 
-def test_a_start_removes_what_killed_peers_have_left(tmp_path: Path) -> None:
+def test_a_start_removes_the_stale_sockets_of_killed_peers(tmp_path: Path) -> None:
     default, killed, living, new = (
         unix_socket.server_socket_path(f"127.0.0.1:{port}") for port in (7480, 7482, 7484, 7486)
     )
-    for place in (default, killed):
+    for path in (default, killed):
         with listening(tmp_path / "old"):
-            unix_socket.publish_socket(tmp_path / "old", place)
+            unix_socket.publish_socket(tmp_path / "old", path)
     with listening(tmp_path / "1"), listening(tmp_path / "2"):
         unix_socket.publish_socket(tmp_path / "1", living)
         unix_socket.publish_socket(tmp_path / "2", new)
-        left = {file.name for file in default.parent.iterdir()}
-        assert left == {default.name, living.name, new.name, "127.0.0.1-7484.sock", "127.0.0.1-7486.sock"}
+        remaining = {file.name for file in default.parent.iterdir()}
+        assert remaining == {default.name, living.name, new.name, "127.0.0.1-7484.sock", "127.0.0.1-7486.sock"}
         assert unix_socket.find_socket("127.0.0.1:7484") == living
-        assert unix_socket.was_killed("127.0.0.1:7480"), "who names no peer means this one"
+        assert unix_socket.was_killed("127.0.0.1:7480"), "the socket of the default address is kept for diagnosis"
 
 
 def test_a_short_name_leads_to_the_first_peer_of_an_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +150,7 @@ def test_the_socket_of_a_living_peer_is_never_taken_over(tmp_path: Path) -> None
         assert path.stat().st_ino == before
 
 
-def test_a_peer_that_takes_no_more_connections_now_still_listens(tmp_path: Path) -> None:
+def test_a_peer_with_a_full_backlog_still_counts_as_listening(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         stack.enter_context(listening(tmp_path / "busy"))
         for _ in range(5):
@@ -162,9 +161,9 @@ def test_a_peer_that_takes_no_more_connections_now_still_listens(tmp_path: Path)
         assert unix_socket.is_listening(tmp_path / "busy")
 
 
-@pytest.mark.parametrize(("mode", "good"), [(0o400, True), (0o440, True), (0o444, False), (0o420, False)])
+@pytest.mark.parametrize(("mode", "is_accepted"), [(0o400, True), (0o440, True), (0o444, False), (0o420, False)])
 def test_a_group_may_read_the_secret_that_root_gives_to_another_user(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int, good: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int, is_accepted: bool
 ) -> None:
     file = tmp_path / "tls.key"
     file.write_text("secret")
@@ -174,7 +173,7 @@ def test_a_group_may_read_the_secret_that_root_gives_to_another_user(
     monkeypatch.setattr(private_files.os, "geteuid", lambda: 1000)
     with (
         contextlib.nullcontext()
-        if good
+        if is_accepted
         else pytest.raises(HostEnvironmentError, match="other users may be able to read")
     ):
         private_files.check_private_file(file)

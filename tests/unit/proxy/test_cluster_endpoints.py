@@ -1,4 +1,4 @@
-"""The proxies of a cluster in real processes: a server keeps its port, whatever ends."""
+"""Tests of the proxies in front of a Redis or Kafka cluster, where each server keeps its proxy port."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from tests.support.proxy.process_driver import spare_ports
 from tests.support.waiting import until
 
 
-async def redirects(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Sends a client to the address that it names."""
+async def serve_redirect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Redirect a client to the address that its request names."""
     with contextlib.closing(writer):
         writer.write(b"-MOVED 1 %s\r\n" % (await reader.readline()).split()[1])
 
 
-async def sent_to(proxy: str, server: str) -> str:
+async def redirect_target(proxy: str, server: str) -> str:
     reader, writer = await asyncio.open_connection(*parse_address(proxy))
     with contextlib.closing(writer):
         writer.write(f"GET {server}\r\n".encode())
@@ -40,29 +40,36 @@ async def sent_to(proxy: str, server: str) -> str:
 
 
 async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
-    """Over the end of the process, and of the peer. One that gets no port is named, and the others go on."""
+    """The port survives restarts of the proxy and the peer. A server without a port is reported; others still work."""
     cluster, ports = spare_ports(2)
     first, second = (f"127.0.0.1:{port}" for port in ports)
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
     proxies = ProxyManager(tmp_path, control=plane)
-    async with await asyncio.start_server(redirects, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
-        true = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async with (
+        await asyncio.start_server(serve_redirect, "127.0.0.1", 0) as server,
+        contextlib.AsyncExitStack() as stack,
+    ):
+        upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         await plane.start()
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)
-        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
-        assert [await sent_to(entry, one) for one in ("z:1", true, "a:1")] == [first, second, "a:1"]
-        assert await sent_to(second, "z:1") == first
+        entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
+        assert [await redirect_target(entry, address) for address in ("z:1", upstream, "a:1")] == [first, second, "a:1"]
+        assert await redirect_target(second, "z:1") == first
         file = tmp_path / "cluster-db.msgpack"
         await until(lambda: (read_record(file, CLUSTER_SERVERS, AnnouncedServers) or AnnouncedServers()).problems, 60)
         records = await proxies.records()
         assert "the server a:1 has no proxy" in records[0].problems[0]
-        assert [(one.name, one.upstream) for one in records] == [("db", true), ("db-1", "z:1"), ("db-2", true)]
+        assert [(record.name, record.upstream) for record in records] == [
+            ("db", upstream),
+            ("db-1", "z:1"),
+            ("db-2", upstream),
+        ]
 
         assert plane.pid is not None
         os.kill(plane.pid, signal.SIGKILL)
         await until(lambda: plane.restarts == 1, 60)
-        assert await sent_to(second, true) == second
+        assert await redirect_target(second, upstream) == second
 
         await plane.stop()
         proxies.close()
@@ -72,15 +79,15 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)
         await proxies.open()
-        assert await sent_to(second, true) == second
+        assert await redirect_target(second, upstream) == second
 
         await proxies.remove("db")
         assert await plane.stats() == {}
-        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
-        assert await sent_to(entry, "a:1") == first
+        entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
+        assert await redirect_target(entry, "a:1") == first
 
 
-async def test_a_cluster_has_all_its_ports_and_names_or_none(tmp_path: Path) -> None:
+async def test_a_cluster_gets_all_its_ports_and_names_or_none(tmp_path: Path) -> None:
     proxies = ProxyManager(tmp_path, control=FakeDataPlane(SystemClock()))
     (cluster, ports) = spare_ports(3)
     with listen_on(f"127.0.0.1:{ports[2]}"), pytest.raises(HostEnvironmentError, match=str(ports[2])):
@@ -97,8 +104,8 @@ async def test_a_cluster_has_all_its_ports_and_names_or_none(tmp_path: Path) -> 
     proxies.close()
 
 
-async def test_which_address_a_client_gets(tmp_path: Path) -> None:
-    """On all addresses of the machine: the one that it has reached. No proxy leads to a proxy, or to nonsense."""
+async def test_a_client_is_given_the_proxy_address_that_it_can_reach(tmp_path: Path) -> None:
+    """A wildcard listener announces the address that the client used. Proxies and invalid servers get no proxy."""
     cluster = ClusterPortMap(ClusterSpec("db", "0.0.0.0:100", "0.0.0.0:101-103", str(tmp_path / "servers")))
     assert cluster.proxy_address(("db", 100), "10.0.0.1") == ("10.0.0.1", 101)
     assert cluster.proxy_address(("db", 100), "127.0.0.1") == ("127.0.0.1", 101)
@@ -108,34 +115,36 @@ async def test_which_address_a_client_gets(tmp_path: Path) -> None:
     await cluster.wait_until_saved()
 
 
-async def test_a_client_is_not_led_to_the_peer_by_what_it_lets_a_server_announce(tmp_path: Path) -> None:
+async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_path: Path) -> None:
     cluster, _ = spare_ports(2)
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
     async with contextlib.AsyncExitStack() as stack:
-        server = await stack.enter_async_context(await asyncio.start_server(redirects, "127.0.0.1", 0))
-        own = stack.enter_context(listen_on("127.0.0.1:0"))
-        proxies = ProxyManager(tmp_path, control=plane, forbidden_ports=[own.getsockname()[1]])
+        server = await stack.enter_async_context(await asyncio.start_server(serve_redirect, "127.0.0.1", 0))
+        peer_socket = stack.enter_context(listen_on("127.0.0.1:0"))
+        proxies = ProxyManager(tmp_path, control=plane, forbidden_ports=[peer_socket.getsockname()[1]])
         await plane.start()
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)
-        true = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        entry = (await proxies.add("db", "127.0.0.1:0", true, cluster=cluster)).listen
-        for target in (f"localhost:{own.getsockname()[1]}", "169.254.169.254:80"):
+        upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
+        for target in (f"localhost:{peer_socket.getsockname()[1]}", "169.254.169.254:80"):
             with pytest.raises((ConnectionError, IndexError)):
-                await sent_to(await sent_to(entry, target), "a:1")
+                await redirect_target(await redirect_target(entry, target), "a:1")
         with pytest.raises(BlockingIOError):
-            own.accept()
+            peer_socket.accept()
         file = tmp_path / "cluster-db.msgpack"
         await until(lambda: "link-local" in str(read_record(file, CLUSTER_SERVERS, AnnouncedServers)), 60)
         assert "a port of this peer itself" in (await proxies.records())[0].problems[0]
 
 
-@pytest.mark.parametrize("near", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", "100.100.100.200"])
-async def test_a_server_elsewhere_announces_nothing_that_only_this_machine_reaches(tmp_path: Path, near: str) -> None:
+@pytest.mark.parametrize(
+    "local_host", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", "100.100.100.200"]
+)
+async def test_a_remote_server_cannot_announce_a_local_address(tmp_path: Path, local_host: str) -> None:
     cluster = ClusterPortMap(ClusterSpec("db", "0.0.0.0:7000", "0.0.0.0:7001-7002", str(tmp_path / "servers")))
-    found = socket.getaddrinfo(near, 6379)
+    addresses = socket.getaddrinfo(local_host, 6379)
     await cluster.check_addresses("192.0.2.1", socket.getaddrinfo("192.0.2.2", 6379))
-    await cluster.check_addresses(near, found)
+    await cluster.check_addresses(local_host, addresses)
     with pytest.raises(PermissionError, match=r"but the upstream 192\.0\.2\.1 does not"):
-        await cluster.check_addresses("192.0.2.1", found)
+        await cluster.check_addresses("192.0.2.1", addresses)
     await cluster.wait_until_saved()

@@ -1,4 +1,4 @@
-"""What experiments may open on a node, and what they may not, whatever leads there."""
+"""Tests of which files and addresses an experiment may open on a node, by any path or alias."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ EXCHANGE = 2  # RENAME_EXCHANGE
 
 @pytest.fixture
 def private(public: Path) -> Path:
-    """A file of root's, in a folder that only root enters."""
+    """A file of root in a folder that only root may enter."""
     folder = public / "private"
     folder.mkdir(mode=0o700)
     (folder / "key").write_text("secret")
     return folder / "key"
 
 
-def test_a_file_is_read_by_every_way_that_everybody_has(public: Path) -> None:
+def test_a_world_readable_file_is_read_through_any_public_path(public: Path) -> None:
     (public / "text").write_text("a text")
     (public / "link").symlink_to("folder/../text")
     (public / "folder").mkdir(mode=0o755)
@@ -41,12 +41,12 @@ def test_a_file_is_read_by_every_way_that_everybody_has(public: Path) -> None:
     assert read_public_file("/proc/loadavg", 100)[1]
 
 
-def test_what_not_everybody_may_see_is_not_even_there(private: Path, public: Path) -> None:
+def test_a_private_file_is_refused_without_revealing_whether_it_exists(private: Path, public: Path) -> None:
     (public / "link").symlink_to(private)
-    for most in (0, 10):
+    for max_bytes in (0, 10):
         for path in (private, private.parent / "nothing", public / "link"):
             with pytest.raises(PermissionError, match="world-readable"):
-                read_public_file(str(path), most)
+                read_public_file(str(path), max_bytes)
     (public / "own").write_text("x")
     (public / "own").chmod(0o640)
     assert read_public_file(str(public / "own"), 0)[1] == b""
@@ -54,27 +54,27 @@ def test_what_not_everybody_may_see_is_not_even_there(private: Path, public: Pat
         read_public_file(str(public / "own"), 10)
 
 
-def test_processes_are_not_shown() -> None:
-    """Neither what they are called with nor, by their way, what is in another container or in memory."""
-    held = os.memfd_create("key")
+def test_process_files_in_proc_are_refused() -> None:
+    """Neither command lines nor, through /proc, the files of other containers or in memory can be read."""
+    memfd = os.memfd_create("key")
     child = os.fork()
     if not child:
         threading.Event().wait(60)
         os._exit(0)
     try:
-        of_child = [f"/proc/{child}/{name}" for name in ("cmdline", "root/etc/passwd", f"fd/{held}")]
-        for path in (*of_child, "/proc/self/maps", "/proc/thread-self/maps"):
-            for most in (0, 10):
+        child_paths = [f"/proc/{child}/{name}" for name in ("cmdline", "root/etc/passwd", f"fd/{memfd}")]
+        for path in (*child_paths, "/proc/self/maps", "/proc/thread-self/maps"):
+            for max_bytes in (0, 10):
                 with pytest.raises(PermissionError):
-                    read_public_file(path, most)
+                    read_public_file(path, max_bytes)
     finally:
         os.kill(child, 9)
         os.waitpid(child, 0)
-        os.close(held)
+        os.close(memfd)
 
 
 @pytest.mark.parametrize("kind", ["fifo", "device", "folder", "loop"])
-def test_what_is_no_file_is_not_waited_for(public: Path, kind: str) -> None:
+def test_anything_but_a_regular_file_is_refused_without_blocking(public: Path, kind: str) -> None:
     path = public / kind
     if kind == "fifo":
         os.mkfifo(path)
@@ -90,7 +90,7 @@ def test_what_is_no_file_is_not_waited_for(public: Path, kind: str) -> None:
 
 @pytest.fixture
 def swapping(private: Path, public: Path) -> Iterator[str]:
-    """A link that leads now to a file of everybody's, now to that of root."""
+    """A link that alternates between a world-readable file and root's private file."""
     (public / "open").write_text("public")
     (public / "a").symlink_to("open")
     (public / "b").symlink_to(private)
@@ -109,16 +109,16 @@ def swapping(private: Path, public: Path) -> Iterator[str]:
     thread.join()
 
 
-def test_a_link_that_changes_under_the_look_leads_nowhere_else(swapping: str) -> None:
-    seen = set()
+def test_swapping_a_link_during_the_check_does_not_expose_a_private_file(swapping: str) -> None:
+    contents = set()
     for _ in range(2_000):
         with contextlib.suppress(OSError):
-            seen.add(read_public_file(swapping, 10)[1])
-    assert seen == {b"public"}
+            contents.add(read_public_file(swapping, 10)[1])
+    assert contents == {b"public"}
 
 
-def test_who_vouches_for_the_host_of_a_secret(public: Path) -> None:
-    """Not somebody who has an account on the node."""
+def test_a_ca_file_that_protects_a_secret_must_not_be_writable_by_others(public: Path) -> None:
+    """Otherwise any user with an account on the node could vouch for the host."""
     path, _ = write_certificate(public, "shop.example")
     Path(path).chmod(0o644)
     assert "BEGIN" in read_ca_certificates(path, protects_secret=True, public=True)
@@ -133,8 +133,8 @@ def test_who_vouches_for_the_host_of_a_secret(public: Path) -> None:
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.9", "0.0.0.0", "::ffff:127.0.0.1", "::ffff:127.0.0.9"])
 def test_the_ports_of_the_peer_are_closed_by_all_their_addresses(host: str) -> None:
-    with socket.create_server(("", 0)) as listening:
-        port = listening.getsockname()[1]
+    with socket.create_server(("", 0)) as listener:
+        port = listener.getsockname()[1]
         start_connect(host, port, ProbePolicy()).close()
         with pytest.raises(AddressBlockedError, match="a port of this peer"):
             start_connect(host, port, ProbePolicy(blocked_ports=frozenset([port])))
@@ -142,7 +142,7 @@ def test_the_ports_of_the_peer_are_closed_by_all_their_addresses(host: str) -> N
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a machine another address")
 def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() -> None:
-    """The kernel sends from the first one then."""
+    """The kernel then uses the first address as the source."""
     code = """if True:
         import socket
         from raftchaos.probes.base import ProbePolicy
@@ -175,15 +175,15 @@ def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
 
 
 def printed_with_addresses(code: str, *addresses: str) -> str:
-    """What Python prints in a network namespace of its own, whose loopback interface has these addresses."""
-    added = "".join(f"ip address add {address}/24 dev lo; " for address in addresses)
-    done = subprocess.run(
+    """Run Python code in a new network namespace with these loopback addresses, and return its output."""
+    setup_commands = "".join(f"ip address add {address}/24 dev lo; " for address in addresses)
+    process = subprocess.run(
         [
             "unshare",
             "--net",
             "sh",
             "-ec",
-            f'ip link set lo up; {added}exec "$@"',
+            f'ip link set lo up; {setup_commands}exec "$@"',
             "sh",
             *spawn.python_command("-c", code),
         ],
@@ -193,11 +193,11 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
         timeout=60,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    assert process.returncode == 0, process.stderr
+    return process.stdout
 
 
 def test_the_same_port_of_another_machine_is_open() -> None:
-    """`192.0.2.1` is nobody's, so the socket connects for ever."""
-    with contextlib.suppress(OSError):  # a machine without a network has no way there
+    """`192.0.2.1` is unassigned, so the connection stays pending."""
+    with contextlib.suppress(OSError):  # A machine without a network has no route to it.
         start_connect("192.0.2.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()

@@ -1,4 +1,4 @@
-"""While faults are on, the proxy process sees to it that a reaper stands."""
+"""Tests that the proxy process keeps a reaper running while faults are active."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
 
 
-async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) -> None:
+async def test_a_missing_reaper_is_started_once_faults_are_active(tmp_path: Path) -> None:
     started = tmp_path / "started"
     lock = tmp_path / "reaper.lock"
-    stand_in = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[3])"
-    command = json.dumps([sys.executable, "-c", stand_in, str(started)])
+    fake_reaper = "import sys, pathlib; pathlib.Path(sys.argv[1]).write_text(sys.argv[3])"
+    command = json.dumps([sys.executable, "-c", fake_reaper, str(started)])
     process = ProxySupervisor(
         tmp_path / "proxy.sock",
         SystemClock(),
@@ -29,23 +29,23 @@ async def test_a_missing_reaper_is_started_once_faults_are_on(tmp_path: Path) ->
     )
     fd = os.open(lock, os.O_RDWR | os.O_CREAT)
     await process.start()
-    async with ProxyProcessDriver.open(process) as world:
+    async with ProxyProcessDriver.open(process) as driver:
         await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
-        assert not os.path.exists(started), "no fault is on"  # noqa: ASYNC240
+        assert not os.path.exists(started), "no fault is active"  # noqa: ASYNC240
         fcntl.flock(fd, fcntl.LOCK_EX)
-        run = await world.inject("http_error")
+        run = await driver.inject("http_error")
         await asyncio.sleep(2 * limits.REAPER_POLL_INTERVAL)
-        assert not os.path.exists(started), "a reaper stands"  # noqa: ASYNC240
+        assert not os.path.exists(started), "a reaper is running"  # noqa: ASYNC240
         os.close(fd)
-        end = boot_time() + 10
+        deadline = boot_time() + 10
         while not os.path.exists(started):  # noqa: ASYNC240
-            assert boot_time() < end
+            assert boot_time() < deadline
             await asyncio.sleep(0.05)
-        await world.process.revert(run)
+        await driver.process.revert(run)
     await process.stop()
 
 
-def test_whether_a_reaper_stands(tmp_path: Path) -> None:
+def test_a_running_reaper_is_detected_by_its_lock(tmp_path: Path) -> None:
     lock = tmp_path / "lock"
     assert not is_reaper_running(lock)
     with lock.open("w") as file:

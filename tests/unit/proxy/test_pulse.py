@@ -1,4 +1,4 @@
-"""A pulse at a proxy: on and off at its own instants, whatever the timers do."""
+"""Tests that a pulsed fault switches on and off at its scheduled times, however the timers fire."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PULSE = {"activeSeconds": 2.0, "dormantSeconds": 3.0, "initialDelaySeconds": 1.0
     ("now", "on", "then"),
     [(100, False, 101), (101, True, 103), (102.5, True, 103), (103, False, 106), (105.9, False, 106), (106, True, 108)],
 )
-def test_it_comes_and_goes(now: float, on: bool, then: float) -> None:
+def test_a_pulse_switches_on_and_off(now: float, on: bool, then: float) -> None:
     schedule = PulseSchedule(101.0, 2.0, 3.0)
     assert schedule.is_on(now) is on
     assert schedule.next_switch_at(now) == pytest.approx(then)
@@ -39,7 +39,7 @@ def test_the_next_switch_is_always_later() -> None:
         now = later
 
 
-def test_it_begins_after_its_delay() -> None:
+def test_a_pulse_begins_after_its_initial_delay() -> None:
     assert pulse_schedule(None, 5.0) is None
     assert pulse_schedule(convert(PULSE, Pulse), 5.0) == PulseSchedule(6.0, 2.0, 3.0)
 
@@ -60,7 +60,7 @@ def test_a_fault_that_is_off_stays_in_the_table() -> None:
         table.inject(FaultSpec("s", "latency", "web", {"latencyMs": 5.0, "pulse": 1}, 1, 1000.0), ["web"], 100.0)
 
 
-def test_a_process_that_was_started_amid_a_pulse_goes_on_with_it() -> None:
+def test_a_process_started_during_a_pulse_continues_its_schedule() -> None:
     table = FaultTable(FAULTS, lambda proxy: None)
     spec = FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": PULSE}, 1, 1000.0, first_injected_at=100.0)
     assert unpack(pack(spec), FaultSpec) == spec
@@ -70,7 +70,7 @@ def test_a_process_that_was_started_amid_a_pulse_goes_on_with_it() -> None:
 
 
 class LeapingClock:
-    """Goes on by a fixed amount whenever somebody looks at it."""
+    """A clock that advances by a fixed amount each time it is read."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -84,7 +84,7 @@ class LeapingClock:
         return time.time()
 
 
-async def test_a_switch_between_two_looks_at_the_clock_is_not_passed_over() -> None:
+async def test_a_switch_between_two_clock_readings_is_not_missed() -> None:
     clock = LeapingClock()
     plane = DataPlane(clock)
     listener = listen_on("127.0.0.1:0")
@@ -93,7 +93,7 @@ async def test_a_switch_between_two_looks_at_the_clock_is_not_passed_over() -> N
     plane.fault_table.inject(
         FaultSpec("r", "latency", "web", {"latencyMs": 5.0, "pulse": pulse}, 1, 1000.0), ["web"], 100.0
     )
-    # it is looked at before the switch at 102 and, the next time, after it
+    # The clock is read once before the switch at 102 and once after it.
     clock.now = 101.985
     clock.leap = 0.01
     plane._on_faults_changed("web")

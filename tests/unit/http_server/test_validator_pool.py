@@ -1,4 +1,4 @@
-"""Documents of callers are read in processes that are ended."""
+"""Tests that callers' documents are validated in sandboxed, disposable worker processes."""
 
 from __future__ import annotations
 
@@ -23,32 +23,32 @@ from tests.support.core.state_machine_driver import StateMachineDriver, orchestr
 
 
 def experiment(probes: int, pattern: str) -> dict[str, Any]:
-    asked = {"type": "http", "parameters": {"url": "http://shop/"}}
-    steady = [
-        {**asked, "name": f"p{number}", "expect": {"body": {"matches": f"{pattern}{number}"}}}
+    http_probe = {"type": "http", "parameters": {"url": "http://shop/"}}
+    steady_state = [
+        {**http_probe, "name": f"p{number}", "expect": {"body": {"matches": f"{pattern}{number}"}}}
         for number in range(probes)
     ]
-    spec = {"steadyState": steady, "steps": [{"name": "s", "scenario": "latency"}]}
+    spec = {"steadyState": steady_state, "steps": [{"name": "s", "scenario": "latency"}]}
     return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
 
 
 ORDINARY = experiment(1, r"\d+")
 ENDLESS = experiment(1_500, r"\pL{100}")
-"""Each of its patterns takes a CPU milliseconds."""
+"""A document whose patterns each take milliseconds of CPU time to compile."""
 
 
-async def test_a_document_is_read_by_another_process_or_refused_in_its_words() -> None:
-    reader = ValidatorPool()
-    read = await reader.validate_submission("bob", "request", ORDINARY)
-    assert read.orchestration.steady_state[0].expect["body"]["matches"] == r"\d+0"
-    assert read.schedule is None
+async def test_a_worker_validates_a_document_and_returns_its_errors() -> None:
+    pool = ValidatorPool()
+    submission = await pool.validate_submission("bob", "request", ORDINARY)
+    assert submission.orchestration.steady_state[0].expect["body"]["matches"] == r"\d+0"
+    assert submission.schedule is None
     with pytest.raises(InvalidDocument, match="RE2") as caught:
-        await reader.validate_submission("bob", "request", experiment(1, "(?=a)"))
+        await pool.validate_submission("bob", "request", experiment(1, "(?=a)"))
     assert caught.value.details["problems"][0]["path"] == "spec.steadyState[0].expect.body.matches"
 
 
 @pytest.mark.parametrize(
-    ("deed", "to"),
+    ("operation", "arguments"),
     [
         (os.listdir, ["/"]),
         (os.open, ["/etc/passwd", 0]),
@@ -57,16 +57,16 @@ async def test_a_document_is_read_by_another_process_or_refused_in_its_words() -
         (os.fork, []),
     ],
 )
-async def test_who_reads_documents_can_do_nothing_else(
-    deed: Callable[..., Any], to: list[Any], caplog: pytest.LogCaptureFixture
+async def test_a_worker_cannot_make_other_system_calls(
+    operation: Callable[..., Any], arguments: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     with pytest.raises(RaftchaosError, match="its log has the details"):
-        await ValidatorPool().run_in_worker("bob", object, deed, *to)
+        await ValidatorPool().run_in_worker("bob", object, operation, *arguments)
     assert "Function not implemented" in caplog.text
 
 
-async def test_all_that_a_document_may_need_is_there_before() -> None:
-    """What Python would load later, it cannot load any more."""
+async def test_everything_that_validation_needs_is_loaded_before_the_sandbox() -> None:
+    """A sandboxed worker cannot load what Python would otherwise import lazily."""
     schedule = {"cron": "0 3 * * *", "timeZone": "Europe/Berlin"}
     body = {"jsonPath": "$[?match(@.a, 'b+')]", "matches": r"\pL"}
     probe = {"name": "p", "type": "http", "parameters": {"url": "https://schön.example/"}, "expect": {"body": body}}
@@ -74,35 +74,35 @@ async def test_all_that_a_document_may_need_is_there_before() -> None:
     document = {**ORDINARY, "spec": {"schedule": schedule, "steadyState": [probe], "steps": steps}}
     scenario = {"kind": "ChaosScenario", "metadata": {"name": "mine"}, "spec": {"faults": [{"type": "latency"}]}}
     scenario_text = json.dumps({**ORDINARY, **scenario})
-    for some in (
+    for step_list in (
         steps,
         ORDINARY["spec"]["steps"],
         [{"name": "s", "scenario": "mine"}],
         [{"name": "s", "scenario": "latency", "when": "1 +"}],
     ):
-        text = json.dumps({**document, "spec": {**document["spec"], "steps": some}}) + f"\n---\n{scenario_text}"
+        text = json.dumps({**document, "spec": {**document["spec"], "steps": step_list}}) + f"\n---\n{scenario_text}"
         assert await ValidatorPool().validate_text("bob", text) == check_text(text)
 
 
-async def test_who_sends_what_takes_too_long_waits_for_himself(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_expensive_document_delays_only_its_own_caller(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "VALIDATION_QUEUE_TIMEOUT", 0.5)
-    reader = ValidatorPool()
+    pool = ValidatorPool()
     before = psutil.Process().cpu_times().user
-    slow = asyncio.create_task(reader.validate_submission("bob", "request", ENDLESS))
+    slow = asyncio.create_task(pool.validate_submission("bob", "request", ENDLESS))
     await asyncio.sleep(0)
     with pytest.raises(Busy):
-        await reader.validate_submission("bob", "request", ORDINARY)
-    await reader.validate_submission("eve", "request", ORDINARY)
+        await pool.validate_submission("bob", "request", ORDINARY)
+    await pool.validate_submission("eve", "request", ORDINARY)
     assert not slow.done(), "others do not wait"
     with pytest.raises(TooLarge, match="CPU time"):
         await slow
     assert psutil.Process().cpu_times().user - before < limits.VALIDATION_CPU_SECONDS / 2, (
         "it was not this process that worked"
     )
-    await reader.validate_submission("bob", "request", ORDINARY)
+    await pool.validate_submission("bob", "request", ORDINARY)
 
 
-async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> None:
+async def test_a_document_that_expands_beyond_the_limit_is_refused() -> None:
     paths = [f"/{number}/{'x' * 200}" for number in range(64)]
     fault = {"type": "http_error", "parameters": {"statusCode": 503, "match": {"path": paths}}}
     spec = {"description": "d", "faults": [fault]}
@@ -113,21 +113,22 @@ async def test_a_document_that_is_small_only_as_it_is_written_is_refused() -> No
         await ValidatorPool().validate_submission("bob", "request", document, [scenario])
 
 
-async def test_another_process_foretells_what_a_document_would_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = StateMachineDriver(3)
+async def test_a_dry_run_is_computed_in_a_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+    driver = StateMachineDriver(3)
     document = orchestration("sequential", *(step(f"s{number}", 1) for number in range(20)))
-    expected = dry_run.dry_run(world.state, document, world.now_ms)
-    monkeypatch.delattr(dry_run, "dry_run")  # this process has none
-    told = dry_run.pack_dry_run_state(world.state), document, world.now_ms
-    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, dry_run.dry_run_from_plain, *told) == expected
-    assert sum(len(one.runs) for one in expected.steps) == 60
+    expected = dry_run.dry_run(driver.state, document, driver.now_ms)
+    monkeypatch.delattr(dry_run, "dry_run")  # The function no longer exists in this process.
+    arguments = dry_run.pack_dry_run_state(driver.state), document, driver.now_ms
+    assert await ValidatorPool().run_in_worker("bob", PreviewAnswer, dry_run.dry_run_from_plain, *arguments) == expected
+    assert sum(len(planned_step.runs) for planned_step in expected.steps) == 60
 
 
 async def test_a_process_that_was_killed_is_replaced() -> None:
-    reader = ValidatorPool()
+    pool = ValidatorPool()
     for _ in range(2):
-        await reader.validate_submission("bob", "request", ORDINARY)
+        await pool.validate_submission("bob", "request", ORDINARY)
         for process in psutil.Process().children(recursive=True):
-            with contextlib.suppress(psutil.NoSuchProcess):  # the one that has read the document ends by itself
+            # The worker that validated the document exits by itself.
+            with contextlib.suppress(psutil.NoSuchProcess):
                 process.kill()
                 process.wait()

@@ -1,4 +1,4 @@
-"""Ledgers over HTTP, on services within the test that lose, double and delay what they confirm."""
+"""Tests of write audits against local services that lose, duplicate and delay confirmed writes."""
 
 from __future__ import annotations
 
@@ -37,29 +37,29 @@ from tests.support.waiting import until
 
 
 class Orders:
-    """`takes` says for the number of a request how many orders it makes, and its status."""
+    """An order service. `behavior` maps a request's number to the copies that it stores and the status."""
 
     def __init__(self) -> None:
         self.url = ""
         self.count = 0
         self.names = list[str]()
-        self.takes: Callable[[int], tuple[int, int]] = lambda count: (1, 201)
+        self.behavior: Callable[[int], tuple[int, int]] = lambda count: (1, 201)
         self.hidden = 0
-        """So many of the last orders do not show yet; one more does with each list."""
+        """The number of latest orders that are not visible yet. Each listing reveals one more."""
         self.page: Callable[[], slice] = lambda: slice(None)
 
     async def post(self, request: web.Request) -> web.Response:
         self.count += 1
-        copies, status = self.takes(self.count)
+        copies, status = self.behavior(self.count)
         self.names += [await request.text()] * copies
         return web.Response(status=status)
 
     async def get(self, request: web.Request) -> web.Response:
-        wanted = request.query.get("name")
-        shown = self.names[: len(self.names) - self.hidden][self.page()]
+        queried_name = request.query.get("name")
+        visible = self.names[: len(self.names) - self.hidden][self.page()]
         self.hidden = max(0, self.hidden - 1)
-        found = [{"name": name, "link": f"/orders/{name}"} for name in shown if wanted in (None, name)]
-        return web.json_response({"query": wanted, "orders": found if request.path == "/orders" else []})
+        matches = [{"name": name, "link": f"/orders/{name}"} for name in visible if queried_name in (None, name)]
+        return web.json_response({"query": queried_name, "orders": matches if request.path == "/orders" else []})
 
 
 @pytest.fixture
@@ -77,48 +77,50 @@ async def orders(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Orders]:
     await runner.cleanup()
 
 
-def load_of(orders: Orders, read: str, **ledger: Any) -> LoadParameters:
-    kept = WriteAuditSpec(read=orders.url + read, settle_seconds=0, **ledger)
+def load_of(orders: Orders, read: str, **audit_options: Any) -> LoadParameters:
+    audit = WriteAuditSpec(read=orders.url + read, settle_seconds=0, **audit_options)
     return LoadParameters(
-        url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=kept
+        url=f"{orders.url}/orders", method="POST", body="{record}", requests_per_second=50, ledger=audit
     )
 
 
 @pytest.mark.parametrize("read", ["/orders", "/orders?name={record}"])
-async def test_what_a_service_loses_and_doubles(orders: Orders, read: str) -> None:
-    orders.takes = lambda count: {2: (0, 201), 3: (0, 201), 5: (2, 201), 7: (1, 503), 8: (0, 503)}.get(count, (1, 201))
-    tally = await write_and_verify(load_of(orders, read), 12)
-    assert (tally.confirmed, tally.failed) == (10, 2)
-    assert anomaly_ranges(tally) == [((2, 3),), ((5, 5),), (), ((7, 7),)]
+async def test_lost_and_duplicated_writes_are_found(orders: Orders, read: str) -> None:
+    orders.behavior = lambda count: {2: (0, 201), 3: (0, 201), 5: (2, 201), 7: (1, 503), 8: (0, 503)}.get(
+        count, (1, 201)
+    )
+    report = await write_and_verify(load_of(orders, read), 12)
+    assert (report.confirmed, report.failed) == (10, 2)
+    assert anomaly_ranges(report) == [((2, 3),), ((5, 5),), (), ((7, 7),)]
 
 
-async def test_a_write_that_is_sent_again_after_a_lost_answer_is_doubled(orders: Orders) -> None:
-    orders.takes = lambda count: (1, 504 if count == 4 else 201)
+async def test_a_write_retried_after_a_lost_response_is_duplicated(orders: Orders) -> None:
+    orders.behavior = lambda count: (1, 504 if count == 4 else 201)
     assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders", retries=1))) == [(), ((4, 4),), (), ()]
 
 
-@pytest.mark.parametrize(("ordered", "late"), [(True, ((1, 1),)), (False, ())])
-async def test_order_counts_only_where_it_is_promised(orders: Orders, ordered: bool, late: tuple) -> None:
+@pytest.mark.parametrize(("ordered", "reordered"), [(True, ((1, 1),)), (False, ())])
+async def test_order_is_checked_only_if_requested(orders: Orders, ordered: bool, reordered: tuple) -> None:
     load = load_of(orders, "/orders", ordered=ordered)
     assert (
         anomaly_ranges(await write_and_verify(load, between=lambda: orders.names.append(orders.names.pop(0))))[2]
-        == late
+        == reordered
     )
 
 
-async def test_what_shows_late_is_not_lost(orders: Orders) -> None:
+async def test_a_write_that_becomes_visible_late_is_not_lost(orders: Orders) -> None:
     orders.hidden = 4
     assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders"))) == [(), (), (), ()]
 
 
-async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
-    """The service shows its orders in batches: the next one is due half the time to settle after the first reading."""
+async def test_the_last_write_gets_the_full_settle_time(orders: Orders) -> None:
+    """The service reveals orders in batches. The next is due half the settle time after the first read."""
     now = asyncio.get_running_loop().time
-    readings = list[float]()
+    read_times = list[float]()
 
     def page() -> slice:
-        readings.append(now())
-        return slice(6 if now() < readings[0] + 0.15 else None)
+        read_times.append(now())
+        return slice(6 if now() < read_times[0] + 0.15 else None)
 
     orders.page = page
     load = replace(load_of(orders, ""), ledger=WriteAuditSpec(read=f"{orders.url}/orders", settle_seconds=0.3))
@@ -131,23 +133,23 @@ async def test_the_last_write_gets_its_time_to_show(orders: Orders) -> None:
 )
 async def test_one_page_of_a_list_proves_no_loss(orders: Orders, pages: list[slice], failure: ProbeFailure) -> None:
     orders.page = iter(pages).__next__
-    tally = await write_and_verify(load_of(orders, "/orders"))
-    assert tally.findings is None
-    assert tally.failure == failure
+    report = await write_and_verify(load_of(orders, "/orders"))
+    assert report.findings is None
+    assert report.failure == failure
 
 
-async def test_the_last_records_are_lost_if_each_was_asked_for(orders: Orders) -> None:
+async def test_the_last_records_are_lost_if_each_was_queried_individually(orders: Orders) -> None:
     orders.page = lambda: slice(4)
     assert anomaly_ranges(await write_and_verify(load_of(orders, "/orders?name={record}")))[0] == ((5, 10),)
 
 
-async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
-    tally = await write_and_verify(load_of(orders, "/other?name={record}"))
-    assert (tally.findings, tally.failure) == (None, NoRecordsListed(10))
+async def test_a_wrong_read_url_is_inconclusive(orders: Orders) -> None:
+    report = await write_and_verify(load_of(orders, "/other?name={record}"))
+    assert (report.findings, report.failure) == (None, NoRecordsListed(10))
 
 
 @pytest.mark.parametrize(
-    ("url", "head", "again"),
+    ("url", "head", "repeated"),
     [
         ("http://{}/", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
         ("http://{}/{{record}}", b"HTTP/1.1 200 OK\r\n\r\n", b"book-1-r" + b" " * 1000),
@@ -157,13 +159,13 @@ async def test_a_wrong_place_to_read_proves_nothing(orders: Orders) -> None:
     ],
     ids=["list", "record", "lines", "message", "rows"],
 )
-async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, head: bytes, again: bytes) -> None:
+async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, head: bytes, repeated: bytes) -> None:
     async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             await reader.read(4096)
             writer.write(head)
-            for _ in range((16 << 20) // (64 * len(again))):
-                writer.write(64 * again)
+            for _ in range((16 << 20) // (64 * len(repeated))):
+                writer.write(64 * repeated)
                 await writer.drain()
 
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
@@ -181,49 +183,50 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
 
 
 @pytest.mark.parametrize(
-    ("url", "answer"), [("postgresql://{}/shop?sslmode=require", b"S"), ("rediss://{}", b""), ("redis://{}", b"-\r\n")]
+    ("url", "response"),
+    [("postgresql://{}/shop?sslmode=require", b"S"), ("rediss://{}", b""), ("redis://{}", b"-\r\n")],
 )
-async def test_an_error_without_words_confirms_nothing(url: str, answer: bytes) -> None:
-    """asyncio has none for a connection that ends within a handshake, as at a proxy whose database is down."""
+async def test_an_error_without_a_message_does_not_confirm_a_write(url: str, response: bytes) -> None:
+    """asyncio's error has no message when a connection ends during a handshake, as at a proxy of a dead database."""
 
-    async def brief(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond_and_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             await reader.read(4096)
-            writer.write(answer)
+            writer.write(response)
             writer.write_eof()
             await reader.read()
 
-    async with await asyncio.start_server(brief, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(respond_and_close, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
         load = LoadParameters(url=url, requests_per_second=1, verify=False, ledger=WriteAuditSpec(settle_seconds=0))
-        ledger = recorder.WriteAuditRecorder(
+        audit_recorder = recorder.WriteAuditRecorder(
             WriteAuditRequest(load, 1, False, 20.0), DirectAccess(ProbePolicy()), lambda: True
         )
-        _, failure = await ledger.write()
-    tally = ledger.take_report()
-    assert tally is not None
-    assert (bool(failure), tally.confirmed, tally.failure) == (True, 0, failure)
+        _, failure = await audit_recorder.write()
+    report = audit_recorder.take_report()
+    assert report is not None
+    assert (bool(failure), report.confirmed, report.failure) == (True, 0, failure)
 
 
 async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
-    """Kafka does; the brokers of the system tests give few at a time."""
+    """Kafka returns whole pages, whereas the brokers in the system tests return a few records at a time."""
     numbers = list(range(1, 1201))
-    page = b"".join((one - 1).to_bytes(8) + kafka._encode_batch(b"book-%d" % one)[8:] for one in numbers)
+    page = b"".join((number - 1).to_bytes(8) + kafka._encode_batch(b"book-%d" % number)[8:] for number in numbers)
     topic = struct.pack(">ih1siih", 1, 1, b"t", 1, 0, 0)
 
-    serving: list[Any] = []
+    handler_tasks: list[Any] = []
 
     async def broker(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        serving.append(asyncio.current_task())
-        me = struct.pack(">iiih9sih", 0, 1, 1, 9, b"127.0.0.1", writer.get_extra_info("sockname")[1], 0)
-        answers = {
-            3: me + struct.pack(">hiihh1s?ihii", 0, 1, 1, 0, 1, b"t", False, 1, 0, 0, 1),
+        handler_tasks.append(asyncio.current_task())
+        broker_metadata = struct.pack(">iiih9sih", 0, 1, 1, 9, b"127.0.0.1", writer.get_extra_info("sockname")[1], 0)
+        responses = {
+            3: broker_metadata + struct.pack(">hiihh1s?ihii", 0, 1, 1, 0, 1, b"t", False, 1, 0, 0, 1),
             2: topic + bytes(16),
             1: bytes(4) + topic + struct.pack(">qqii", len(numbers), 0, 0, len(page)) + page,
         }
         with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, OSError):
             while request := await reader.readexactly(int.from_bytes(await reader.readexactly(4))):
-                writer.write((4 + len(answers[request[1]])).to_bytes(4) + request[4:8] + answers[request[1]])
+                writer.write((4 + len(responses[request[1]])).to_bytes(4) + request[4:8] + responses[request[1]])
 
     async with await asyncio.start_server(broker, "127.0.0.1", 0) as server:
         url = "kafka://{}:{}/t".format(*server.sockets[0].getsockname())
@@ -234,31 +237,33 @@ async def test_a_broker_may_answer_with_a_whole_page_of_records() -> None:
             assert await store.read(len(numbers)) == numbers
         finally:
             await store.close()
-            await asyncio.wait_for(asyncio.gather(*serving), 30)
+            await asyncio.wait_for(asyncio.gather(*handler_tasks), 30)
 
 
-async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
+async def test_an_audit_survives_a_pause_of_its_load(orders: Orders) -> None:
     loads = LoadRunner(DirectAccess(ProbePolicy()))
-    sends = load_of(orders, "/orders")
-    tallies = list[WriteAuditStatus]()
-    kept = WriteAuditRequest(sends, 1, False, 20.0)
-    sent = {"t/0": ResolvedLoad("orders", sends)}
+    parameters = load_of(orders, "/orders")
+    reports = list[WriteAuditStatus]()
+    audit = WriteAuditRequest(parameters, 1, False, 20.0)
+    assigned = {"t/0": ResolvedLoad("orders", parameters)}
     before = asyncio.all_tasks()
 
-    def closed() -> bool:
-        tallies.extend(tally for _, tally in loads.collect_report().audit_reports)
-        return bool(tallies) and tallies[-1].is_final
+    def is_final() -> bool:
+        reports.extend(report for _, report in loads.collect_report().audit_reports)
+        return bool(reports) and reports[-1].is_final
 
     for count in (3, 6):
-        loads.assign(LoadAssignment(sent, 1e12, {"t/0": kept}))
-        await until(lambda count=count: not closed() and len(orders.names) >= count)
-        loads.assign(LoadAssignment({}, 1e12, {"t/0": kept}))
+        loads.assign(LoadAssignment(assigned, 1e12, {"t/0": audit}))
+        await until(lambda count=count: not is_final() and len(orders.names) >= count)
+        loads.assign(LoadAssignment({}, 1e12, {"t/0": audit}))
     del orders.names[0]
-    loads.assign(LoadAssignment({}, 1e12, {"t/0": replace(kept, is_due=True)}))
-    await until(closed)
-    assert anomaly_ranges(tallies[-1])[0] == ((1, 1),)
+    loads.assign(LoadAssignment({}, 1e12, {"t/0": replace(audit, is_due=True)}))
+    await until(is_final)
+    assert anomaly_ranges(reports[-1])[0] == ((1, 1),)
     loads.assign(LoadAssignment({}, 1e12))
-    await until(lambda: closed() and not any("Keeping" in repr(task) for task in asyncio.all_tasks() - before))
+    await until(
+        lambda: is_final() and not any("WriteAuditRecorder" in repr(task) for task in asyncio.all_tasks() - before)
+    )
 
 
 @pytest.mark.parametrize(
@@ -272,7 +277,7 @@ async def test_a_book_outlasts_a_pause(orders: Orders) -> None:
         ('address: "cache:6379", ledger: {}', "url together with ledger"),
     ],
 )
-def test_a_ledger_that_could_not_be_kept_is_refused(load: str, expected: str) -> None:
+def test_an_invalid_audit_is_refused(load: str, expected: str) -> None:
     head = "{apiVersion: raftchaos.io/v1, kind: ChaosOrchestration, metadata: {name: a}, spec: {"
     with pytest.raises(RaftchaosError, match=re.escape(expected)):
         resolve_experiment(
