@@ -1,34 +1,36 @@
 // The analytics page: the decomposition of one metric of one node, beside its forecast.
 import { useMemo, useState } from "preact/hooks";
-import { path } from "./api.js";
+import { encodePath } from "./api.js";
 import { Chart } from "./chart.jsx";
-import { useAnswer } from "./live.js";
-import { Card, Title, Trouble, Waiting } from "./parts.jsx";
-import { byName, dateOf, precise, span } from "./words.js";
+import { useQuery } from "./live.js";
+import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
+import { compareNames, formatDate, formatDuration, formatPrecise } from "./format.js";
 
-const REFRESH = { seconds: 60, events: false }; // a peer records one value a minute
+// A peer records one value per minute.
+const EVERY_MINUTE = { seconds: 60, events: false };
 const HORIZON_MINUTES = 60;
-const HISTORY_SECONDS = 3 * 3600; // drawn before the forecast
+// This much history is drawn before the forecast.
+const HISTORY_SECONDS = 3 * 3600;
 const DEFAULT_METRIC = "total_events";
 const NO_SPANS = [];
 
 export function Analytics() {
   const [chosenNode, setNode] = useState(null);
   const [chosenMetric, setMetric] = useState(DEFAULT_METRIC);
-  const { data: status } = useAnswer("/status", { seconds: 3 });
-  const { data: cluster } = useAnswer("/nodes");
+  const { data: status } = useQuery("/status", { seconds: 3 });
+  const { data: cluster } = useQuery("/nodes");
   const node = chosenNode ?? status?.name;
-  const { data: recorded } = useAnswer(node && path`/analytics/metrics?node=${node}`, REFRESH);
-  const nodes = cluster?.nodes.map(({ name }) => name).toSorted(byName) ?? [];
+  const { data: recorded } = useQuery(node && encodePath`/analytics/metrics?node=${node}`, EVERY_MINUTE);
+  const nodes = cluster?.nodes.map(({ name }) => name).toSorted(compareNames) ?? [];
   const key = `${node} ${chosenMetric}`;
   return (
     <>
-      <Title about="Each peer analyzes what it has recorded: the traffic of its proxies, and its machine.">
+      <PageTitle subtitle="Each peer analyzes what it has recorded: the traffic of its proxies, and its machine.">
         Analytics
-      </Title>
+      </PageTitle>
       <div class="inline choices">
-        <Choice label="Node" value={node} options={nodes} onChange={setNode} />
-        <Choice label="Metric" value={chosenMetric} options={recorded?.metrics ?? []} onChange={setMetric} />
+        <Dropdown label="Node" value={node} options={nodes} onChange={setNode} />
+        <Dropdown label="Metric" value={chosenMetric} options={recorded?.metrics ?? []} onChange={setMetric} />
       </div>
       {node && (
         <div class="columns halves" key={key}>
@@ -40,13 +42,13 @@ export function Analytics() {
   );
 }
 
-function Choice({ label, value, options, onChange }) {
-  const all = !value || options.includes(value) ? options : [value, ...options];
+function Dropdown({ label, value, options, onChange }) {
+  const shownOptions = !value || options.includes(value) ? options : [value, ...options];
   return (
     <label>
       {label}
       <select name={label.toLowerCase()} value={value} onChange={(event) => onChange(event.target.value)}>
-        {all.map((option) => (
+        {shownOptions.map((option) => (
           <option key={option}>{option}</option>
         ))}
       </select>
@@ -55,35 +57,39 @@ function Choice({ label, value, options, onChange }) {
 }
 
 function Decomposition({ node, metric }) {
-  const { data, problem } = useAnswer(path`/analytics/decompositions/${metric}?node=${node}`, REFRESH);
-  const [pointed, setPointed] = useState(null);
+  const { data, problem } = useQuery(encodePath`/analytics/decompositions/${metric}?node=${node}`, EVERY_MINUTE);
+  const [cursorIndex, setCursorIndex] = useState(null);
   const charts = useMemo(() => data && decompositionCharts(data.decomposition), [data]);
   if (!data) return <Unavailable title="Decomposition" problem={problem} />;
   const { start, stepSeconds, trend, notes = [] } = data.decomposition;
   const times = trend.map((_, index) => start + index * stepSeconds);
-  const index = Math.min(pointed ?? Infinity, times.length - 1);
+  const index = Math.min(cursorIndex ?? Infinity, times.length - 1);
   return (
-    <Card title="Decomposition" class="decomposition" aside={<span class="soft">{dateOf(times[index] * 1000)}</span>}>
-      <Trouble problem={problem} as="notice" />
+    <Card
+      title="Decomposition"
+      class="decomposition"
+      aside={<span class="soft">{formatDate(times[index] * 1000)}</span>}
+    >
+      <ProblemAlert problem={problem} variant="notice" />
       {charts.map(({ name, lines }, position) => (
         <div class="plot" key={name}>
-          <Legend entries={lines.map(([label, kind, values]) => [label, kind, precise(values[index])])} />
+          <Legend entries={lines.map(([label, kind, values]) => [label, kind, formatPrecise(values[index])])} />
           <Chart
             label={`${name} of ${metric}`}
             from={times[0]}
             to={times.at(-1)}
             times={times}
             lines={lines}
-            spans={NO_SPANS}
-            axis={position === charts.length - 1}
-            fitted
-            at={pointed}
-            onPoint={setPointed}
+            shadedSpans={NO_SPANS}
+            showTimeAxis={position === charts.length - 1}
+            fitToValues
+            cursorIndex={cursorIndex}
+            onCursorMove={setCursorIndex}
           />
         </div>
       ))}
       <p class="soft hint">
-        Observed = trend + seasons + remainder, in steps of {span(stepSeconds)}. {notes.join(" ")}
+        Observed = trend + seasons + remainder, in steps of {formatDuration(stepSeconds)}. {notes.join(" ")}
       </p>
     </Card>
   );
@@ -91,7 +97,7 @@ function Decomposition({ node, metric }) {
 
 function decompositionCharts({ observed, trend, seasons, remainder }) {
   const seasonChart = ({ periodSeconds, values }) => {
-    const name = `Season of ${span(periodSeconds)}`;
+    const name = `Season of ${formatDuration(periodSeconds)}`;
     return { name, lines: [[name, "good", values]] };
   };
   return [
@@ -108,26 +114,26 @@ function decompositionCharts({ observed, trend, seasons, remainder }) {
 }
 
 function Forecast({ node, metric }) {
-  const forecastPath = path`/analytics/forecasts/${metric}?node=${node}&horizon=${HORIZON_MINUTES}`;
-  const { data, problem } = useAnswer(forecastPath, REFRESH);
+  const forecastPath = encodePath`/analytics/forecasts/${metric}?node=${node}&horizon=${HORIZON_MINUTES}`;
+  const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
   const end = data?.forecast.expected[0].at;
-  const historyPath = path`/analytics/series/${metric}?node=${node}&stepSeconds=60&start=${end - HISTORY_SECONDS}&end=${end}`;
-  const { data: history } = useAnswer(data && historyPath, REFRESH);
-  const [pointed, setPointed] = useState(null);
+  const historyPath = encodePath`/analytics/series/${metric}?node=${node}&stepSeconds=60&start=${end - HISTORY_SECONDS}&end=${end}`;
+  const { data: history } = useQuery(data && historyPath, EVERY_MINUTE);
+  const [cursorIndex, setCursorIndex] = useState(null);
   const chart = useMemo(() => data && forecastChart(data.forecast.expected, history?.series), [data, history]);
   if (!data) return <Unavailable title="Forecast" problem={problem} />;
   const { times, lines } = chart;
-  const index = Math.min(pointed ?? Infinity, times.length - 1);
+  const index = Math.min(cursorIndex ?? Infinity, times.length - 1);
   const [observed, value, low80, high80, low95, high95] = lines.map(([, , values]) => values[index]);
-  const range = (low, high) => (low == null ? "–" : `${precise(low)} to ${precise(high)}`);
+  const range = (low, high) => (low == null ? "–" : `${formatPrecise(low)} to ${formatPrecise(high)}`);
   return (
-    <Card title="Forecast" class="forecast" aside={<span class="soft">{dateOf(times[index] * 1000)}</span>}>
-      <Trouble problem={problem} as="notice" />
+    <Card title="Forecast" class="forecast" aside={<span class="soft">{formatDate(times[index] * 1000)}</span>}>
+      <ProblemAlert problem={problem} variant="notice" />
       <div class="plot">
         <Legend
           entries={[
-            ["Observed", "p50", precise(observed)],
-            ["Forecast", "p99", precise(value)],
+            ["Observed", "p50", formatPrecise(observed)],
+            ["Forecast", "p99", formatPrecise(value)],
             ["80 %", "band inner", range(low80, high80)],
             ["95 %", "band", range(low95, high95)],
           ]}
@@ -139,12 +145,12 @@ function Forecast({ node, metric }) {
           times={times}
           lines={lines}
           bands={INTERVAL_BANDS}
-          spans={NO_SPANS}
+          shadedSpans={NO_SPANS}
           height={280}
-          axis
-          fitted
-          at={pointed}
-          onPoint={setPointed}
+          showTimeAxis
+          fitToValues
+          cursorIndex={cursorIndex}
+          onCursorMove={setCursorIndex}
         />
       </div>
       <p class="soft hint">
@@ -154,7 +160,7 @@ function Forecast({ node, metric }) {
   );
 }
 
-/** The upper and the lower line of each interval, as positions in the lines of `forecastChart`. */
+/** The upper and the lower line of each interval, as indexes into the lines of `forecastChart`. */
 const INTERVAL_BANDS = [
   [3, 2],
   [5, 4],
@@ -183,13 +189,16 @@ const Legend = ({ entries }) => (
   </div>
 );
 
-/** A card without a chart. A refusal (400) is no failure: usually too little has been recorded so far. */
+/**
+ * A card in place of a chart. The status 400 is not shown as an error: it usually means that too little has been
+ * recorded.
+ */
 const Unavailable = ({ title, problem }) => (
   <Card title={title}>
     {problem?.status === 400 ? (
-      <Trouble problem={{ message: problem.message }} as="notice" />
+      <ProblemAlert problem={{ message: problem.message }} variant="notice" />
     ) : (
-      <Waiting problem={problem} />
+      <Loading problem={problem} />
     )}
   </Card>
 );

@@ -1,85 +1,97 @@
-// Questions to the API of whichever peer serves this page.
-import { caller } from "./session.js";
+// The client for the API of the peer that serves this page.
+import { authHeaders } from "./session.js";
 
-/** Why the API did not do something, in its own words. `status` is 0 if no peer has answered. */
-export class Problem extends Error {
+/** A failed API request, with the API's own message and hint. `status` is 0 if no peer responded. */
+export class ApiError extends Error {
   constructor(status, { detail, title, hint = "", code = "", definite = false } = {}) {
     super(detail || title || `the peer answered ${status}`);
     Object.assign(this, { status, hint, code, definite });
   }
 }
 
-const PATIENCE = 20_000; // ms
-const SOON = 8_000; // ms for what needs no other peer: `raftchaos console` leaves a frozen one earlier
-const QUICK = ["/status", "/halt"];
+const TIMEOUT_MS = 20_000;
+// These requests need no other peer, so they can time out sooner. `raftchaos console` gives up on a frozen peer before
+// that.
+const SHORT_TIMEOUT_MS = 8_000;
+const SHORT_TIMEOUT_PATHS = ["/status", "/halt"];
 
-const AGAIN = "The page tries again by itself.";
-const ENDED = { detail: "your session has ended", hint: "Your actions since then were not carried out." };
-const UNKNOWN = [401, 429]; // the second after many of the first from this address
+const RETRY_HINT = "The page tries again by itself.";
+const SESSION_ENDED = { detail: "your session has ended", hint: "Your actions since then were not carried out." };
+// A peer responds with 429 after many 401s to the same address.
+const SIGNED_OUT_STATUSES = [401, 429];
 
-let signedOut = () => {};
-/** Call `listener` with a Problem whenever the API does not know any more who asks. */
-export const onSignedOut = (listener) => (signedOut = listener);
+let signedOutListener = () => {};
+/** Register the function that is called with an ApiError whenever the API no longer accepts the credential. */
+export const onSignedOut = (listener) => (signedOutListener = listener);
 
-/** What the API answers: JSON, or the text of a page. Throws Problem. */
-export async function ask(path, { method = "GET", body, page = false } = {}) {
-  const headers = caller();
+/** Send a request, and return the parsed JSON of the response, or its text with `asText`. Throws ApiError. */
+export async function request(path, { method = "GET", body, asText = false } = {}) {
+  const headers = authHeaders();
   if (body !== undefined) headers["Content-Type"] = "application/json";
-  let answer, data;
+  let response, data;
   try {
-    const signal = AbortSignal.timeout(QUICK.includes(path) ? SOON : PATIENCE);
-    answer = await fetch(`/api/v1${path}`, { method, headers, signal, body: JSON.stringify(body) });
-    data = await (page && answer.ok ? answer.text() : answer.json());
+    const signal = AbortSignal.timeout(SHORT_TIMEOUT_PATHS.includes(path) ? SHORT_TIMEOUT_MS : TIMEOUT_MS);
+    response = await fetch(`/api/v1${path}`, { method, headers, signal, body: JSON.stringify(body) });
+    data = await (asText && response.ok ? response.text() : response.json());
   } catch (error) {
-    if (answer && !answer.ok) throw new Problem(answer.status);
+    if (response && !response.ok) throw new ApiError(response.status);
     const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer responds";
-    throw new Problem(0, {
+    throw new ApiError(0, {
       detail,
-      hint: method === "GET" ? AGAIN : "The action may or may not have succeeded: check, or try again.",
+      hint: method === "GET" ? RETRY_HINT : "The action may or may not have succeeded: check, or try again.",
     });
   }
-  if (data?.code === "unreachable") throw new Problem(0, { detail: "no peer responds", hint: AGAIN }); // from `raftchaos console`
-  if (UNKNOWN.includes(answer.status) && path !== "/session") signedOut(new Problem(401, ENDED));
-  if (!answer.ok) throw new Problem(answer.status, data);
+  // `raftchaos console` responds with this code when it cannot reach any peer.
+  if (data?.code === "unreachable") throw new ApiError(0, { detail: "no peer responds", hint: RETRY_HINT });
+  if (SIGNED_OUT_STATUSES.includes(response.status) && path !== "/session")
+    signedOutListener(new ApiError(401, SESSION_ENDED));
+  if (!response.ok) throw new ApiError(response.status, data);
   return data;
 }
 
-/** Do something: as `ask`, with POST. */
-export const tell = (path, body = {}) => ask(path, { method: "POST", body });
+/** Send a POST request. See `request`. */
+export const post = (path, body = {}) => request(path, { method: "POST", body });
 
-/** Go to a page of the API, with a way back. No link leads there: it would not say who asks. */
-export async function go(path) {
-  const back = `<p><a href="${location.href}">Back to the console</a></p>`;
-  const page = new Blob([(await ask(path, { page: true })).replace("<main>", (main) => main + back)], {
-    type: "text/html",
-  });
-  location.assign(URL.createObjectURL(page));
+/**
+ * Fetch an HTML page from the API and show it, with a link back to the console. An ordinary link would not work,
+ * because it cannot send the Authorization header.
+ */
+export async function openApiPage(path) {
+  const backLink = `<p><a href="${location.href}">Back to the console</a></p>`;
+  const pageBlob = new Blob(
+    [(await request(path, { asText: true })).replace("<main>", (mainTag) => mainTag + backLink)],
+    {
+      type: "text/html",
+    },
+  );
+  location.assign(URL.createObjectURL(pageBlob));
 }
 
-/** A path in which strangers' names are only ever names. */
-export const path = (parts, ...names) =>
-  parts.reduce((whole, part, place) => whole + encodeURIComponent(names[place - 1]) + part);
+/** A template tag that URL-encodes each interpolated value, so that an untrusted name cannot alter the path. */
+export const encodePath = (literals, ...values) =>
+  literals.reduce((result, literal, index) => result + encodeURIComponent(values[index - 1]) + literal);
 
-/** An id that this page chooses, so that a repeated request is the same one. */
-export const newId = (name) => `${name}-${crypto.getRandomValues(new Uint32Array(1))[0].toString(16).padStart(8, "0")}`;
+/** Return a random ID to use as an idempotency key, so that retrying a request does not repeat its effect. */
+export const newId = (prefix) =>
+  `${prefix}-${crypto.getRandomValues(new Uint32Array(1))[0].toString(16).padStart(8, "0")}`;
 
-const WITHOUT_PAGE =
+const COMMAND_LINE_HINT =
   "Where a peer runs, `raftchaos halt` does the same; `raftchaos fault revert --all` reverts the faults of one machine.";
 
 /**
- * Stop everything. It is tried again for some seconds: a peer may have died a moment ago, and another take over.
- * Throws Problem then, or when it is refused.
+ * Halt all experiments. The request is retried for a few seconds, because the peer may have just died and another may
+ * take over. Throws ApiError if the halt is refused or the time runs out.
  */
 export async function halt(reason) {
   const body = { id: newId("console"), reason };
-  const end = Date.now() + SOON;
+  const deadlineMs = Date.now() + SHORT_TIMEOUT_MS;
   for (;;) {
     try {
-      return await tell("/halt", body);
+      return await post("/halt", body);
     } catch (problem) {
       if (problem.status && problem.status < 500) throw problem;
-      if (Date.now() > end) throw Object.assign(problem, { hint: WITHOUT_PAGE });
-      await new Promise((done) => setTimeout(done, 500));
+      if (Date.now() > deadlineMs) throw Object.assign(problem, { hint: COMMAND_LINE_HINT });
+      await new Promise((resolve) => setTimeout(resolve, 500));
     }
   }
 }

@@ -1,55 +1,60 @@
-import { useAnswer } from "./live.js";
-import { Card, State, Table, Title, Waiting } from "./parts.jsx";
-import { useMay } from "./session.js";
-import { dateOf, spaced } from "./words.js";
+// The audit page: the latest commands and who issued them, newest first.
+import { useQuery } from "./live.js";
+import { Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
+import { useHasRole } from "./session.js";
+import { camelCaseToWords, formatDate } from "./format.js";
 
-/** Who did what, the newest first. */
 export function Audit() {
-  const admin = useMay("admin");
-  const { data, problem } = useAnswer(admin ? "/audit?limit=100" : "");
-  if (!admin)
+  const isAdmin = useHasRole("admin");
+  const { data, problem } = useQuery(isAdmin ? "/audit?limit=100" : "");
+  if (!isAdmin)
     return (
       <>
-        <Title>Audit</Title>
+        <PageTitle>Audit</PageTitle>
         <p class="none">Reading the audit trail requires the role admin.</p>
       </>
     );
   const lines = data?.lines.toReversed() ?? [];
-  const told = ({ fields }) =>
+  // Return the first three non-empty, scalar fields of a command. An object is represented by its name, if it has one.
+  const summaryFields = ({ fields }) =>
     Object.entries(fields ?? {})
       .map(([name, value]) => [name, value?.name ?? value])
       .filter(([, value]) => value !== "" && typeof value !== "object")
       .slice(0, 3);
   return (
     <>
-      <Title about="Who did what.">Audit</Title>
+      <PageTitle subtitle="Who did what.">Audit</PageTitle>
       <Card title="The last 100 commands">
         {data ? (
           <Table
             label="Audit trail"
-            keyOf={(line) => line.index || `after ${line.gap.from}`}
+            rowKey={(line) => line.index || `after ${line.gap.from}`}
             rows={lines}
-            none="No commands yet."
+            emptyMessage="No commands yet."
             columns={[
-              ["When", (line) => (line.gap ? "–" : <time>{dateOf(line.wallMs)}</time>)],
+              ["When", (line) => (line.gap ? "–" : <time>{formatDate(line.wallMs)}</time>)],
               ["Who", (line) => (line.gap ? "–" : `${line.by.name} (${line.by.role})`)],
               [
                 "What",
                 (line) =>
-                  line.gap ? `lines ${line.gap.from} to ${line.gap.to} never passed this peer` : spaced(line.kind),
+                  line.gap
+                    ? `lines ${line.gap.from} to ${line.gap.to} never passed this peer`
+                    : camelCaseToWords(line.kind),
               ],
               [
                 "Outcome",
                 (line) =>
-                  line.outcome && <State of={line.outcome.code === "ok" ? "ok" : "bad"}>{line.outcome.code}</State>,
+                  line.outcome && (
+                    <StateBadge state={line.outcome.code === "ok" ? "ok" : "bad"}>{line.outcome.code}</StateBadge>
+                  ),
               ],
               [
                 "With",
                 (line) =>
-                  told(line).length
-                    ? told(line).map(([name, value]) => (
+                  summaryFields(line).length
+                    ? summaryFields(line).map(([name, value]) => (
                         <span class="label" key={name}>
-                          {spaced(name)}: {String(value).slice(0, 120)}
+                          {camelCaseToWords(name)}: {String(value).slice(0, 120)}
                         </span>
                       ))
                     : "–",
@@ -57,7 +62,7 @@ export function Audit() {
             ]}
           />
         ) : (
-          <Waiting problem={problem} />
+          <Loading problem={problem} />
         )}
       </Card>
     </>

@@ -1,18 +1,19 @@
-// Makes ../static from this folder: `make console`. The result is committed, so nobody needs Node to run a peer.
+// Builds ../static from this folder (`make console`). The result is committed, so running a peer does not require
+// Node.js.
 import { build } from "esbuild";
 import { cp, mkdir, readFile, readdir, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-const here = dirname(fileURLToPath(import.meta.url));
-const target = process.argv[2] ?? join(here, "..", "static");
+const sourceFolder = dirname(fileURLToPath(import.meta.url));
+const outputFolder = process.argv[2] ?? join(sourceFolder, "..", "static");
 
-await rm(target, { recursive: true, force: true });
-await mkdir(target, { recursive: true });
+await rm(outputFolder, { recursive: true, force: true });
+await mkdir(outputFolder, { recursive: true });
 const { metafile } = await build({
-  absWorkingDir: here,
+  absWorkingDir: sourceFolder,
   entryPoints: ["console.jsx", "editor.js", "console.css"],
-  outdir: target,
+  outdir: outputFolder,
   bundle: true,
   splitting: true,
   format: "esm",
@@ -20,23 +21,24 @@ const { metafile } = await build({
   jsx: "automatic",
   jsxImportSource: "preact",
   minify: true,
-  legalComments: "none", // the licences are in a file of their own
+  // The licences go into licences.txt instead.
+  legalComments: "none",
   metafile: true,
   logLevel: "warning",
 });
-for (const name of ["index.html", "icon.svg"]) await cp(join(here, name), join(target, name));
+for (const name of ["index.html", "icon.svg"]) await cp(join(sourceFolder, name), join(outputFolder, name));
 
-// the licence of each package of which something is shipped
+// Collect the licence of every package that contributes to the bundle.
 const packages = new Set(
   Object.keys(metafile.inputs).flatMap((path) => path.match(/^node_modules\/((?:@[^/]+\/)?[^/]+)/)?.[1] ?? []),
 );
 const licences = await Promise.all(
   [...packages].sort().map(async (name) => {
-    const folder = join(here, "node_modules", name);
+    const folder = join(sourceFolder, "node_modules", name);
     const { version } = JSON.parse(await readFile(join(folder, "package.json"), "utf8"));
-    const file = (await readdir(folder)).find((one) => /^licen[cs]e/i.test(one));
-    if (!file) throw new Error(`${name} has no licence file`);
-    return `${name} ${version}\n\n${(await readFile(join(folder, file), "utf8")).trim()}\n`;
+    const licenceFile = (await readdir(folder)).find((fileName) => /^licen[cs]e/i.test(fileName));
+    if (!licenceFile) throw new Error(`${name} has no licence file`);
+    return `${name} ${version}\n\n${(await readFile(join(folder, licenceFile), "utf8")).trim()}\n`;
   }),
 );
-await writeFile(join(target, "licences.txt"), licences.join(`\n${"-".repeat(80)}\n\n`));
+await writeFile(join(outputFolder, "licences.txt"), licences.join(`\n${"-".repeat(80)}\n\n`));

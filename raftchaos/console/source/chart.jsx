@@ -1,19 +1,26 @@
-// A chart by uPlot, in the colours of the page.
+// A time series chart, drawn by uPlot in the colors of the page.
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { dayAndTimeOf, many, precise, timeOf } from "./words.js";
+import { formatDayAndTime, formatNumber, formatPrecise, formatTime } from "./format.js";
 
-const HIGH = 120;
-const AXIS = 26; // pixels of the axis of time
-const WIDE_SCALE = 60; // pixels for numbers with a sign and four digits
-const DAY = 86_400;
-const SCALE = 44; // pixels on the right for numbers; .track and the slider have the same in console.css
+const DEFAULT_HEIGHT_PX = 120;
+const TIME_AXIS_PX = 26;
+// This leaves room for a sign and four digits.
+const WIDE_VALUE_AXIS_PX = 60;
+const SECONDS_PER_DAY = 86_400;
+// In console.css, .track and the slider leave the same space on their right.
+const VALUE_AXIS_PX = 44;
 
 /**
- * The time is `from` … `to`, in seconds like everything here. `lines` are `[name, kind, values]`, a value for each of `times` (seconds), null where nothing is known; the colour is
- * that of the variable `--kind`. The `spans` are shaded, and a dashed line is at the `mark`, if there is one.
- * `bands` are pairs of positions in `lines`, upper first, between which the area is filled. The scale starts at 0 unless it
- * is `fitted` to the values. `onPoint` gets the place that is pointed at, or null.
+ * A line chart of the period `from` … `to`. All times are in seconds.
+ *
+ * - `lines` are `[name, kind, values]`, with a value or null for each of `times`. The CSS variable `--kind` is the
+ *   color.
+ * - `shadedSpans` are `[from, to]` periods with a shaded background.
+ * - `markerTime`, if given, is marked with a dashed vertical line.
+ * - `bands` are `[upper, lower]` indexes into `lines`. The area between the two lines is filled.
+ * - The value axis starts at 0, unless `fitToValues` is set.
+ * - `cursorIndex` is an index into `times`, or null. `onCursorMove` receives the same for the pointer's position.
  */
 export function Chart({
   label,
@@ -21,88 +28,97 @@ export function Chart({
   to,
   times,
   lines,
-  spans,
-  mark,
-  axis,
-  at,
-  onPoint,
+  shadedSpans,
+  markerTime,
+  showTimeAxis,
+  cursorIndex,
+  onCursorMove,
   bands = [],
-  fitted = false,
-  height: plotHeight = HIGH,
+  fitToValues = false,
+  height: plotHeight = DEFAULT_HEIGHT_PX,
 }) {
-  const height = plotHeight + (axis ? AXIS : 0);
-  const place = useRef(null);
-  const plot = useRef(null);
-  const now = useRef({});
-  now.current = { from, to, spans, mark, times, lines };
+  const height = plotHeight + (showTimeAxis ? TIME_AXIS_PX : 0);
+  const containerRef = useRef(null);
+  const plotRef = useRef(null);
+  // The plot outlives a render, so its callbacks read the current props through this ref.
+  const latestProps = useRef({});
+  latestProps.current = { from, to, shadedSpans, markerTime, times, lines };
   useEffect(() => {
-    const box = place.current; // the reference is gone before the last change of size is told
-    const colours = matchMedia("(prefers-color-scheme: dark)");
-    const draw = () => {
-      plot.current?.destroy();
-      plot.current = new uPlot(settings(box, now, { axis, height, bands, fitted, onPoint }), data(now.current), box);
+    // Preact clears the ref before the last resize is reported.
+    const container = containerRef.current;
+    const darkMode = matchMedia("(prefers-color-scheme: dark)");
+    const createPlot = () => {
+      plotRef.current?.destroy();
+      plotRef.current = new uPlot(
+        plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, onCursorMove }),
+        plotData(latestProps.current),
+        container,
+      );
     };
-    draw();
-    colours.addEventListener("change", draw);
-    const size = new ResizeObserver(() => plot.current.setSize({ width: box.clientWidth, height }));
-    size.observe(box);
+    createPlot();
+    darkMode.addEventListener("change", createPlot);
+    const resizeObserver = new ResizeObserver(() => plotRef.current.setSize({ width: container.clientWidth, height }));
+    resizeObserver.observe(container);
     return () => {
-      size.disconnect();
-      colours.removeEventListener("change", draw);
-      plot.current.destroy();
+      resizeObserver.disconnect();
+      darkMode.removeEventListener("change", createPlot);
+      plotRef.current.destroy();
     };
   }, []);
-  useEffect(() => plot.current?.setData(data(now.current)), [times, lines, mark]);
+  useEffect(() => plotRef.current?.setData(plotData(latestProps.current)), [times, lines, markerTime]);
   useEffect(() => {
-    const left = at == null ? -10 : plot.current.valToPos(times[at], "x");
-    plot.current.setCursor({ left, top: -10 }, false);
-  }, [at]);
-  return <div class="chart" ref={place} role="img" aria-label={label} />;
+    const left = cursorIndex == null ? -10 : plotRef.current.valToPos(times[cursorIndex], "x");
+    plotRef.current.setCursor({ left, top: -10 }, false);
+  }, [cursorIndex]);
+  return <div class="chart" ref={containerRef} role="img" aria-label={label} />;
 }
 
-/** Whether half of the label of this moment would be cut off. */
-const atEdge = (u, at, margin) => Math.min(u.valToPos(at, "x"), u.width - SCALE - u.valToPos(at, "x")) < margin;
-const data = ({ times, lines }) => [times, ...lines.map(([, , values]) => values)];
+/** Return whether a time is so close to an edge of the plot that its label would be cut off. */
+const isNearEdge = (plot, time, margin) =>
+  Math.min(plot.valToPos(time, "x"), plot.width - VALUE_AXIS_PX - plot.valToPos(time, "x")) < margin;
+const plotData = ({ times, lines }) => [times, ...lines.map(([, , values]) => values)];
 
-function settings(place, now, { axis, height, bands, fitted, onPoint }) {
-  const style = getComputedStyle(place);
+function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, onCursorMove }) {
+  const style = getComputedStyle(container);
   const colour = (name) => style.getPropertyValue(`--${name}`);
-  const look = { stroke: colour("soft"), font: `11px ${style.fontFamily}`, ticks: { show: false } };
+  const axisStyle = { stroke: colour("soft"), font: `11px ${style.fontFamily}`, ticks: { show: false } };
   const grid = { stroke: colour("line"), width: 1 };
-  const timeLabel = (ms) => (now.current.to - now.current.from > DAY ? dayAndTimeOf(ms) : timeOf(ms));
-  const shade = (u) => {
-    u.ctx.save();
-    u.ctx.fillStyle = colour("shade");
-    for (const [from, to] of now.current.spans) {
-      const left = Math.max(u.valToPos(from, "x", true), u.bbox.left);
-      const right = Math.min(u.valToPos(to, "x", true), u.bbox.left + u.bbox.width);
-      if (right > left) u.ctx.fillRect(left, u.bbox.top, right - left, u.bbox.height);
+  const timeLabel = (ms) =>
+    latestProps.current.to - latestProps.current.from > SECONDS_PER_DAY ? formatDayAndTime(ms) : formatTime(ms);
+  const drawShadedSpans = (plot) => {
+    plot.ctx.save();
+    plot.ctx.fillStyle = colour("shade");
+    for (const [from, to] of latestProps.current.shadedSpans) {
+      const left = Math.max(plot.valToPos(from, "x", true), plot.bbox.left);
+      const right = Math.min(plot.valToPos(to, "x", true), plot.bbox.left + plot.bbox.width);
+      if (right > left) plot.ctx.fillRect(left, plot.bbox.top, right - left, plot.bbox.height);
     }
-    u.ctx.restore();
+    plot.ctx.restore();
   };
-  const dash = (u) => {
-    if (!now.current.mark) return;
-    const [left, pixel] = [u.valToPos(now.current.mark, "x", true), uPlot.pxRatio];
-    u.ctx.save();
-    u.ctx.fillStyle = colour("bad");
-    for (let top = u.bbox.top; top + 6 * pixel <= u.bbox.top + u.bbox.height; top += 10 * pixel)
-      u.ctx.fillRect(Math.round(left), top, 2 * pixel, 6 * pixel);
-    u.ctx.restore();
+  const drawMarker = (plot) => {
+    if (!latestProps.current.markerTime) return;
+    const left = plot.valToPos(latestProps.current.markerTime, "x", true);
+    const pixel = uPlot.pxRatio;
+    plot.ctx.save();
+    plot.ctx.fillStyle = colour("bad");
+    for (let top = plot.bbox.top; top + 6 * pixel <= plot.bbox.top + plot.bbox.height; top += 10 * pixel)
+      plot.ctx.fillRect(Math.round(left), top, 2 * pixel, 6 * pixel);
+    plot.ctx.restore();
   };
   return {
-    width: place.clientWidth,
+    width: container.clientWidth,
     height,
-    padding: [8, 0, axis ? 0 : 4, 0],
+    padding: [8, 0, showTimeAxis ? 0 : 4, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
     scales: {
-      x: { range: () => [now.current.from, now.current.to] },
-      y: fitted ? {} : { range: (u, low, top) => [0, Math.max(top, 1) * 1.08] },
+      x: { range: () => [latestProps.current.from, latestProps.current.to] },
+      y: fitToValues ? {} : { range: (plot, min, max) => [0, Math.max(max, 1) * 1.08] },
     },
     bands: bands.map((pair) => ({ series: pair.map((position) => position + 1), fill: colour("band") })),
     series: [
       {},
-      ...now.current.lines.map(([name, kind]) => ({
+      ...latestProps.current.lines.map(([name, kind]) => ({
         label: name,
         stroke: colour(kind),
         width: 1.5,
@@ -112,27 +128,28 @@ function settings(place, now, { axis, height, bands, fitted, onPoint }) {
     ],
     axes: [
       {
-        ...look,
-        show: axis,
-        size: AXIS,
+        ...axisStyle,
+        show: showTimeAxis,
+        size: TIME_AXIS_PX,
         grid: { show: false },
-        space: fitted ? 120 : 90,
-        values: (u, ticks) => ticks.map((one) => (atEdge(u, one, fitted ? 56 : 24) ? "" : timeLabel(one * 1000))),
+        space: fitToValues ? 120 : 90,
+        values: (plot, ticks) =>
+          ticks.map((tick) => (isNearEdge(plot, tick, fitToValues ? 56 : 24) ? "" : timeLabel(tick * 1000))),
       },
       {
-        ...look,
+        ...axisStyle,
         side: 1,
-        size: fitted ? WIDE_SCALE : SCALE,
+        size: fitToValues ? WIDE_VALUE_AXIS_PX : VALUE_AXIS_PX,
         gap: 6,
         space: 36,
         grid,
-        values: (u, ticks) => ticks.map(fitted ? precise : many),
+        values: (plot, ticks) => ticks.map(fitToValues ? formatPrecise : formatNumber),
       },
     ],
     hooks: {
-      drawClear: [shade],
-      draw: [dash],
-      setCursor: [(u) => onPoint(u.cursor.left >= 0 ? u.cursor.idx : null)],
+      drawClear: [drawShadedSpans],
+      draw: [drawMarker],
+      setCursor: [(plot) => onCursorMove(plot.cursor.left >= 0 ? plot.cursor.idx : null)],
     },
   };
 }

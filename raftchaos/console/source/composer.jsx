@@ -1,97 +1,127 @@
+// The compose page: a YAML editor for an experiment, beside its validation problems and a preview of what it would
+// affect.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { newId, path, tell } from "./api.js";
-import { EMPTY, draft, keep } from "./draft.js";
-import { PEER, useAnswer } from "./live.js";
-import { Action, Card, State, Title, Trouble } from "./parts.jsx";
-import { askEach, reachableNames } from "./peers.js";
-import { useMay } from "./session.js";
-import { count, few, many, settings, span, sentence } from "./words.js";
+import { encodePath, newId, post } from "./api.js";
+import { EMPTY_DRAFT, loadDraft, saveDraft } from "./draft.js";
+import { PEER, useQuery } from "./live.js";
+import { ActionButton, Card, PageTitle, ProblemAlert, StateBadge } from "./components.jsx";
+import { reachableNames, requestFromNodes } from "./peers.js";
+import { useHasRole } from "./session.js";
+import { capitalize, formatCount, formatDuration, formatNames, formatNumber, formatParameters } from "./format.js";
 
-const NONE = [];
-const PAUSE = 300; // ms without a key before the text is checked
-const AGAIN = 10_000; // ms until it is checked again: a halt may be over, or a client have come
+const NO_PROBLEMS = [];
+// The text is validated after the user has stopped typing for this long.
+const DEBOUNCE_MS = 300;
+// The result can change without an edit: a halt may end, or a client may connect.
+const REVALIDATE_MS = 10_000;
 
-/** Write an experiment; what it would touch is beside it. */
 export function Composer() {
-  const [text, setText] = useState(draft);
-  const [checked, setChecked] = useState(null); // {text, problems, body, preview, more, problem}
-  const editor = useRef(null);
-  const task = useRef(""); // the id that this text was submitted with, if no answer came
+  const [text, setText] = useState(loadDraft);
+  // This holds the latest result of `validate`.
+  const [validation, setValidation] = useState(null);
+  const editorRef = useRef(null);
+  // The ID of the last submission of this text. A retry reuses it, so that the experiment cannot start twice.
+  const taskIdRef = useRef("");
   useEffect(() => {
-    keep(text);
-    task.current = "";
-    let over = false;
-    const look = async () => {
-      const found = document.hidden ? null : await check(text);
-      if (over) return;
-      if (found) setChecked(found);
-      timer = setTimeout(look, AGAIN);
+    saveDraft(text);
+    taskIdRef.current = "";
+    let cancelled = false;
+    const runValidation = async () => {
+      const result = document.hidden ? null : await validate(text);
+      if (cancelled) return;
+      if (result) setValidation(result);
+      timer = setTimeout(runValidation, REVALIDATE_MS);
     };
-    let timer = setTimeout(look, PAUSE);
+    let timer = setTimeout(runValidation, DEBOUNCE_MS);
     return () => {
-      over = true;
+      cancelled = true;
       clearTimeout(timer);
     };
   }, [text]);
-  const problems = checked?.problems ?? [];
-  const write = (text) => (editor.current ? editor.current.set(text) : setText(text)); // it may still be loading
+  const problems = validation?.problems ?? [];
+  // The editor may still be loading.
+  const replaceText = (newText) => (editorRef.current ? editorRef.current.setText(newText) : setText(newText));
   return (
     <>
-      <Title
-        about="It is checked as you type. No fault is injected until you run it."
-        actions={<Tools onText={write} text={text} />}
+      <PageTitle
+        subtitle="It is checked as you type. No fault is injected until you run it."
+        actions={<Toolbar onReplaceText={replaceText} text={text} />}
       >
         Compose an experiment
-      </Title>
+      </PageTitle>
       <div class="columns composer">
-        <Editor text={text} onChange={setText} problems={text === EMPTY ? NONE : problems} editor={editor} />
+        <Editor
+          text={text}
+          onChange={setText}
+          problems={text === EMPTY_DRAFT ? NO_PROBLEMS : problems}
+          editorRef={editorRef}
+        />
         <div class="beside">
           <p class="hidden" role="status">
-            {text === EMPTY ? "" : summary(checked ?? {})}
+            {text === EMPTY_DRAFT ? "" : screenReaderSummary(validation ?? {})}
           </p>
-          {text === EMPTY ? (
-            <Begin onText={write} />
+          {text === EMPTY_DRAFT ? (
+            <GettingStarted onReplaceText={replaceText} />
           ) : (
-            problems.length > 0 && <Problems problems={problems} onShow={(line) => editor.current.show(line)} />
+            problems.length > 0 && (
+              <ProblemList problems={problems} onGoToLine={(line) => editorRef.current.goToLine(line)} />
+            )
           )}
-          {checked?.problem && <Trouble problem={checked.problem} />}
-          {checked?.more > 0 && <p class="notice">Only the first experiment of this text is run here.</p>}
-          {checked?.preview && <Preview preview={checked.preview} />}
-          {checked?.preview && <Submit checked={checked} fresh={checked.text === text} task={task} />}
+          {validation?.problem && <ProblemAlert problem={validation.problem} />}
+          {validation?.extraDocumentCount > 0 && (
+            <p class="notice">Only the first experiment of this text is run here.</p>
+          )}
+          {validation?.preview && <Preview preview={validation.preview} />}
+          {validation?.preview && (
+            <SubmitButton validation={validation} isUpToDate={validation.text === text} taskIdRef={taskIdRef} />
+          )}
         </div>
       </div>
     </>
   );
 }
 
-/** For screen readers: what is beside the editor would be too much after every word. */
-const summary = ({ problems, preview }) => {
-  if (problems?.length) return `${count(problems.length, "problem")}. Line ${problems[0].line}: ${problems[0].message}`;
-  return preview ? touching(preview) : "";
+/** Summarize a validation in one line. Announcing the whole preview after every edit would be too much. */
+const screenReaderSummary = ({ problems, preview }) => {
+  if (problems?.length)
+    return `${formatCount(problems.length, "problem")}. Line ${problems[0].line}: ${problems[0].message}`;
+  return preview ? describeTargets(preview) : "";
 };
-const touching = ({ targets }) => `It would affect ${targets.length ? count(targets.length, "node") : "nothing"}`;
+const describeTargets = ({ targets }) =>
+  `It would affect ${targets.length ? formatCount(targets.length, "node") : "nothing"}`;
 
-/** What the cluster says of a text: its problems, or what it would do now. */
-async function check(text) {
+/**
+ * Have the cluster validate a text, and preview it if it is valid.
+ *
+ * The result always has `text` and the list `problems`. For a valid text, it also has `body` (the request that submits
+ * it), `preview` and `extraDocumentCount`. If a request failed, it has that error as `problem`.
+ */
+async function validate(text) {
   try {
-    const { problems, documents } = await tell("/documents/check", { text });
-    const [body, ...more] = documents;
+    const { problems, documents } = await post("/documents/check", { text });
+    const [body, ...extraDocuments] = documents;
     if (problems.length || !body) {
-      const none = { line: 1, message: "there is no ChaosOrchestration yet" };
-      return { text, problems: problems.length ? problems : [none] };
+      const noExperiment = { line: 1, message: "there is no ChaosOrchestration yet" };
+      return { text, problems: problems.length ? problems : [noExperiment] };
     }
-    return { text, problems, body, more: more.length, preview: await tell("/tasks/preview", body) };
+    return {
+      text,
+      problems,
+      body,
+      extraDocumentCount: extraDocuments.length,
+      preview: await post("/tasks/preview", body),
+    };
   } catch (problem) {
     return { text, problems: [], problem };
   }
 }
 
-const ONCE = { seconds: Infinity, events: false };
+const FETCH_ONCE = { seconds: Infinity, events: false };
 
-/** For somebody who has not written anything yet: faults, and the experiments that come with raftchaos. */
-function Begin({ onText }) {
-  const { data: shipped } = useAnswer("/templates", ONCE);
-  const templates = shipped?.templates ?? [];
+/** Suggestions for an empty draft: common faults, and the templates that come with raftchaos. */
+function GettingStarted({ onReplaceText }) {
+  const { data: templateList } = useQuery("/templates", FETCH_ONCE);
+  const templates = templateList?.templates ?? [];
   return (
     <>
       <Card title="What should break?" aside={<a href="#/faults">All faults</a>}>
@@ -102,9 +132,9 @@ function Begin({ onText }) {
             ["connection_refused", "A service is down"],
             ["partition", "A host is unreachable"],
             ["process_kill", "A process dies"],
-          ].map(([type, told]) => (
+          ].map(([type, description]) => (
             <li key={type}>
-              <a href={`#/faults/${type}`}>{type}</a> <span class="soft">{told}</span>
+              <a href={`#/faults/${type}`}>{type}</a> <span class="soft">{description}</span>
             </li>
           ))}
         </ul>
@@ -112,12 +142,12 @@ function Begin({ onText }) {
       {templates.length > 0 && (
         <Card title="Or start from a question">
           <ul class="faults one">
-            {templates.map(({ name, question, text }) => (
+            {templates.map(({ name, question: seriesPath, text }) => (
               <li key={name}>
-                <Action class="plain" needs={PEER} does={async () => onText(text)}>
+                <ActionButton class="plain" needs={PEER} perform={async () => onReplaceText(text)}>
                   {name}
-                </Action>
-                <span class="soft">{question}</span>
+                </ActionButton>
+                <span class="soft">{seriesPath}</span>
               </li>
             ))}
           </ul>
@@ -127,7 +157,7 @@ function Begin({ onText }) {
   );
 }
 
-function Tools({ onText, text }) {
+function Toolbar({ onReplaceText, text }) {
   const [copied, setCopied] = useState(false);
   const copy = async () => {
     await navigator.clipboard.writeText(text);
@@ -140,163 +170,171 @@ function Tools({ onText, text }) {
         Add a fault
       </a>
       {navigator.clipboard && (
-        <Action needs={0} does={copy}>
+        <ActionButton needs={0} perform={copy}>
           {copied ? "Copied" : "Copy"}
-        </Action>
+        </ActionButton>
       )}
-      {text !== EMPTY && (
-        <Action
+      {text !== EMPTY_DRAFT && (
+        <ActionButton
           needs={0}
-          sure={{ title: "Begin anew?", text: "The text is replaced.", yes: "Begin anew" }}
-          does={async () => onText(EMPTY)}
+          confirmation={{ title: "Begin anew?", text: "The text is replaced.", confirmLabel: "Begin anew" }}
+          perform={async () => onReplaceText(EMPTY_DRAFT)}
         >
           New
-        </Action>
+        </ActionButton>
       )}
     </>
   );
 }
 
-function Editor({ text, onChange, problems, editor }) {
-  const place = useRef(null);
-  const newest = useRef({});
-  newest.current = { text, problems };
+/** The YAML editor, which is loaded on demand. `editorRef` receives the result of `createEditor`. */
+function Editor({ text, onChange, problems, editorRef }) {
+  const containerRef = useRef(null);
+  const latestProps = useRef({});
+  latestProps.current = { text, problems };
   const [problem, setProblem] = useState(null);
   useEffect(() => {
-    let over = false;
-    import("./editor.js").then(({ edit }) => {
-      if (over || !place.current) return;
-      const { text, problems } = newest.current; // it may have been chosen and checked before the editor was there
-      editor.current = edit(place.current, { text, label: "The experiment as YAML", onChange });
-      editor.current.mark(problems);
+    let cancelled = false;
+    import("./editor.js").then(({ createEditor }) => {
+      if (cancelled || !containerRef.current) return;
+      // The text may have been replaced and validated while the editor was loading.
+      const { text, problems } = latestProps.current;
+      editorRef.current = createEditor(containerRef.current, { text, label: "The experiment as YAML", onChange });
+      editorRef.current.markProblems(problems);
     }, setProblem);
     return () => {
-      over = true;
-      editor.current?.end();
-      editor.current = null;
+      cancelled = true;
+      editorRef.current?.destroy();
+      editorRef.current = null;
     };
   }, []);
-  useEffect(() => editor.current?.mark(problems), [problems]);
-  return problem ? <Trouble problem={problem} /> : <div class="editor card" ref={place} />;
+  useEffect(() => editorRef.current?.markProblems(problems), [problems]);
+  return problem ? <ProblemAlert problem={problem} /> : <div class="editor card" ref={containerRef} />;
 }
 
-const Problems = ({ problems, onShow }) => (
-  <Card title={count(problems.length, "problem")} class="problems">
+const ProblemList = ({ problems, onGoToLine }) => (
+  <Card title={formatCount(problems.length, "problem")} class="problems">
     <ul>
-      {problems.map((one, place) => (
-        <li key={place}>
-          {one.line > 0 && (
-            <button type="button" class="plain" onClick={() => onShow(one.line)}>
-              Line {one.line}
+      {problems.map((problem, index) => (
+        <li key={index}>
+          {problem.line > 0 && (
+            <button type="button" class="plain" onClick={() => onGoToLine(problem.line)}>
+              Line {problem.line}
             </button>
           )}
-          {one.path && <code>{one.path}</code>}
-          <p>{sentence(one.message)}</p>
-          {one.hint && <p class="soft">{one.hint}</p>}
+          {problem.path && <code>{problem.path}</code>}
+          <p>{capitalize(problem.message)}</p>
+          {problem.hint && <p class="soft">{problem.hint}</p>}
         </li>
       ))}
     </ul>
   </Card>
 );
 
-/** Exactly what would be touched, step by step. */
+/** What the experiment would affect, step by step, and whether the cluster would accept it. */
 function Preview({ preview }) {
-  const { data: known } = useAnswer("/faults", ONCE);
-  const usual = (type) => known?.faults.find((one) => one.type === type)?.parameters.properties;
-  const may = useMay("operator");
-  let begin = 0;
+  const { data: catalog } = useQuery("/faults", FETCH_ONCE);
+  const parameterSchemas = (type) => catalog?.faults.find((fault) => fault.type === type)?.parameters.properties;
+  const isOperator = useHasRole("operator");
+  let elapsedSeconds = 0;
   const steps = [];
   for (const step of preview.steps) {
-    const from = begin + step.delayBeforeSeconds;
-    begin = from + step.durationSeconds;
+    const from = elapsedSeconds + step.delayBeforeSeconds;
+    elapsedSeconds = from + step.durationSeconds;
     if (step.stage && step.stage.searchName === steps.at(-1)?.stage?.searchName)
-      steps.at(-1).last = step; // one search, one row
+      // All stages of a bisection share one row.
+      steps.at(-1).lastStep = step;
     else steps.push({ ...step, from });
   }
-  const whole = Math.max(begin, 1);
+  const totalSeconds = Math.max(elapsedSeconds, 1);
   return (
     <Card
-      title={touching(preview)}
+      title={describeTargets(preview)}
       aside={
-        <State of={!preview.accepted ? "bad" : may ? "ok" : "paused"}>
-          {!preview.accepted ? "refused" : may ? "accepted" : "needs the role operator"}
-        </State>
+        <StateBadge state={!preview.accepted ? "bad" : isOperator ? "ok" : "paused"}>
+          {!preview.accepted ? "refused" : isOperator ? "accepted" : "needs the role operator"}
+        </StateBadge>
       }
     >
-      {preview.refusals.map((one) => (
-        <Trouble key={one.code} problem={{ message: one.error, hint: one.hint }} />
+      {preview.refusals.map((refusal) => (
+        <ProblemAlert key={refusal.code} problem={{ message: refusal.error, hint: refusal.hint }} />
       ))}
-      <p>{few(preview.targets, 12)}</p>
+      <p>{formatNames(preview.targets, 12)}</p>
       <ol class="plan">
-        {steps.map((step, place) => (
-          <li key={place}>
+        {steps.map((step, index) => (
+          <li key={index}>
             <div class="head">
-              <strong>{step.last ? step.stage.searchName : step.name}</strong>
+              <strong>{step.lastStep ? step.stage.searchName : step.name}</strong>
               <span class="soft">
-                {step.last
-                  ? `a search: ${span(step.durationSeconds)} for each strength, ${span(preview.deadlineSeconds)} at most`
-                  : `${span(step.durationSeconds)}, ${step.from ? `after ${span(step.from)}` : "at once"}`}
+                {step.lastStep
+                  ? `a search: ${formatDuration(step.durationSeconds)} for each strength, ${formatDuration(preview.deadlineSeconds)} at most`
+                  : `${formatDuration(step.durationSeconds)}, ${step.from ? `after ${formatDuration(step.from)}` : "at once"}`}
               </span>
             </div>
             <div class="when">
               <span
                 style={{
-                  left: `${(100 * step.from) / whole}%`,
-                  width: `${step.last ? 100 : Math.max((100 * step.durationSeconds) / whole, 1)}%`,
+                  left: `${(100 * step.from) / totalSeconds}%`,
+                  width: `${step.lastStep ? 100 : Math.max((100 * step.durationSeconds) / totalSeconds, 1)}%`,
                 }}
               />
             </div>
-            {step.faults.map((fault, number) => (
-              <p key={number}>
+            {step.faults.map((fault, faultIndex) => (
+              <p key={faultIndex}>
                 <code>{fault.type}</code>{" "}
-                <span class="soft">{settings({ ...fault.parameters, ...searched(step) }, usual(fault.type))}</span>
+                <span class="soft">
+                  {formatParameters({ ...fault.parameters, ...bisectionRange(step) }, parameterSchemas(fault.type))}
+                </span>
               </p>
             ))}
             <Targets step={step} />
           </li>
         ))}
       </ol>
-      <Clients steps={preview.steps} load={preview.load} />
+      <ClientTraffic steps={preview.steps} load={preview.load} />
       {preview.load?.map((load) => (
         <p key={load.name}>
-          <strong>{load.name}</strong> sends {many(load.requestsPerSecond)} requests per second to{" "}
-          <code>{load.target}</code> from {few(load.nodes)}.
+          <strong>{load.name}</strong> sends {formatNumber(load.requestsPerSecond)} requests per second to{" "}
+          <code>{load.target}</code> from {formatNames(load.nodes)}.
         </p>
       ))}
       {preview.disarmed.length > 0 && (
         <p>
-          <State of="paused">without safety nets</State> {preview.disarmed.join(", ")}
+          <StateBadge state="paused">without safety nets</StateBadge> {preview.disarmed.join(", ")}
         </p>
       )}
     </Card>
   );
 }
 
-/** The parameter that a search changes, with its range. */
-const searched = ({ stage, last }) =>
-  last && { [stage.parameter]: `${many(stage.value)} to ${many(last.stage.value)}` };
+/** Return the parameter that a bisection varies, with its range. Other steps yield undefined. */
+const bisectionRange = ({ stage, lastStep }) =>
+  lastStep && { [stage.parameter]: `${formatNumber(stage.value)} to ${formatNumber(lastStep.stage.value)}` };
 
-/** How much the clients send that faults of proxies would hit: without any clients, they prove nothing. */
-function Clients({ steps, load = [] }) {
+/** The current request rate through the proxies. Without traffic, a proxy fault has no effect and proves nothing. */
+function ClientTraffic({ steps, load = [] }) {
   const [rate, setRate] = useState(null);
-  const proxied = steps.some((step) => step.faults.some((fault) => "probability" in fault.parameters)); // as all of them
-  const { data: cluster } = useAnswer(proxied && "/nodes");
+  // Every proxy fault has the parameter `probability`.
+  const usesProxies = steps.some((step) => step.faults.some((fault) => "probability" in fault.parameters));
+  const { data: cluster } = useQuery(usesProxies && "/nodes");
   const names = reachableNames(cluster?.nodes.filter((node) => node.proxies.length));
   useEffect(() => {
-    if (!proxied) return;
-    const end = Math.floor(Date.now() / 1000) - 3; // until then everything is recorded
-    const question = `/analytics/series/requests?stepSeconds=1&start=${end - 10}&end=${end}`;
+    if (!usesProxies) return;
+    // The last three seconds may not be recorded completely yet.
+    const end = Math.floor(Date.now() / 1000) - 3;
+    const seriesPath = `/analytics/series/requests?stepSeconds=1&start=${end - 10}&end=${end}`;
     const sum = (values) => values.reduce((total, value) => total + value, 0);
-    const stop = new AbortController();
+    const controller = new AbortController();
     const rates = [];
-    const record = (name, answer) => answer && rates.push(sum(answer.series.values) / answer.series.values.length);
-    askEach(names, question, stop.signal, record).then(() => {
-      if (!stop.signal.aborted) setRate(rates.length ? sum(rates) : null);
+    const record = (name, response) =>
+      response && rates.push(sum(response.series.values) / response.series.values.length);
+    requestFromNodes(names, seriesPath, controller.signal, record).then(() => {
+      if (!controller.signal.aborted) setRate(rates.length ? sum(rates) : null);
     });
-    return () => stop.abort();
-  }, [proxied, steps, names.join()]);
-  if (!proxied || rate === null) return null;
-  if (rate) return <p>Clients send {count(Math.ceil(rate), "request")} a second through the proxies now.</p>;
+    return () => controller.abort();
+  }, [usesProxies, steps, names.join()]);
+  if (!usesProxies || rate === null) return null;
+  if (rate) return <p>Clients send {formatCount(Math.ceil(rate), "request")} a second through the proxies now.</p>;
   return (
     !load.length && (
       <p class="notice">
@@ -307,15 +345,16 @@ function Clients({ steps, load = [] }) {
   );
 }
 
-/** On which nodes, and to what there. */
-function Targets({ step: { deeds = {}, pods = [], ...step } }) {
+/** The nodes and pods that a step would affect, and its targets on each node. */
+function Targets({ step: { deeds: effectsByNode = {}, pods = [], ...step } }) {
   const nodes = [...new Set(step.runs.map((run) => (run.node === "*" ? "whichever node asks first" : run.node)))];
   const proxies = [...new Set(step.faults.flatMap((fault) => fault.parameters.proxy ?? []))];
   return (
     <ul class="targets">
       {nodes.map((node) => (
         <li key={node}>
-          <strong>{node}</strong> {[...proxies.map((name) => `proxy ${name}`), deeds[node]].filter(Boolean).join("; ")}
+          <strong>{node}</strong>{" "}
+          {[...proxies.map((name) => `proxy ${name}`), effectsByNode[node]].filter(Boolean).join("; ")}
         </li>
       ))}
       {pods.map((pod) => (
@@ -328,32 +367,38 @@ function Targets({ step: { deeds = {}, pods = [], ...step } }) {
   );
 }
 
-function Submit({ checked, fresh, task }) {
-  const may = useMay("operator");
-  const { body, preview } = checked;
-  const timed = body.document.spec.schedule != null;
+/** The button that runs the experiment, or saves it if it has a schedule. */
+function SubmitButton({ validation, isUpToDate, taskIdRef }) {
+  const isOperator = useHasRole("operator");
+  const { body, preview } = validation;
+  const isScheduled = body.document.spec.schedule != null;
   const run = async () => {
-    if (timed) {
-      await tell("/schedules", body);
+    if (isScheduled) {
+      await post("/schedules", body);
       location.hash = "#/schedules";
       return;
     }
-    task.current ||= newId(preview.name.slice(0, 60));
+    taskIdRef.current ||= newId(preview.name.slice(0, 60));
     try {
-      const { id } = await tell("/tasks", { ...body, id: task.current });
-      location.hash = path`#/tasks/${id}`;
+      const { id } = await post("/tasks", { ...body, id: taskIdRef.current });
+      location.hash = encodePath`#/tasks/${id}`;
     } catch (problem) {
-      if (problem.definite) task.current = ""; // it would be refused again
+      // The cluster would refuse this ID again, so the next attempt needs a new one.
+      if (problem.definite) taskIdRef.current = "";
       throw problem;
     }
   };
   return (
-    <Action class="primary large" disabled={!may || !fresh || !(preview.accepted || timed)} does={run}>
-      {timed
+    <ActionButton
+      class="primary large"
+      disabled={!isOperator || !isUpToDate || !(preview.accepted || isScheduled)}
+      perform={run}
+    >
+      {isScheduled
         ? "Keep it as a schedule"
         : preview.targets.length
-          ? `Run it on ${count(preview.targets.length, "node")}`
+          ? `Run it on ${formatCount(preview.targets.length, "node")}`
           : "Run it"}
-    </Action>
+    </ActionButton>
   );
 }

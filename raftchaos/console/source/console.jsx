@@ -1,24 +1,24 @@
-// The console: who is signed in, which page is shown, and what is on every page.
+// The entry point of the console: signing in, routing, and the header, banners and footer that surround every page.
 import { render } from "preact";
 import { useContext, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Analytics } from "./analytics.jsx";
 import { Audit } from "./audit.jsx";
-import { Problem, ask, halt, onSignedOut, path, tell } from "./api.js";
+import { ApiError, encodePath, halt, onSignedOut, post, request } from "./api.js";
 import { Composer } from "./composer.jsx";
 import { Fault, Faults } from "./faults.jsx";
-import { MAJORITY, PEER, Reach, follow, useAnswer } from "./live.js";
+import { Connectivity, MAJORITY, PEER, subscribeToEvents, useQuery } from "./live.js";
 import { Nodes } from "./nodes.jsx";
 import { Overview } from "./overview.jsx";
-import { Action, Moment, Told, Trouble } from "./parts.jsx";
+import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
 import { Proxies } from "./proxies.jsx";
 import { Schedules } from "./schedules.jsx";
-import { Session, askTabs, forget, keep, useMay } from "./session.js";
+import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
 import { SignIn } from "./signin.jsx";
 import { Task } from "./task.jsx";
 import { Tasks } from "./tasks.jsx";
-import { few, hasEnded, sentence, timeOf } from "./words.js";
+import { capitalize, formatNames, formatTime, hasEnded } from "./format.js";
 
-/** The pages by the first part of their address, with their name in the navigation. */
+/** The pages by the first segment of their route, as `[navigation label, main page, optional detail page]`. */
 const PAGES = {
   "": ["Overview", Overview],
   tasks: ["Experiments", Tasks, Task],
@@ -31,26 +31,28 @@ const PAGES = {
   audit: ["Audit", Audit],
 };
 
-const AGAIN = 3000; // ms until a peer is asked again who has signed in
+const SESSION_RETRY_MS = 3000;
 
-const LINK = /^#link=(.+)$/;
-const [, link] = location.hash.match(LINK) ?? [];
-if (link) history.replaceState(null, "", "/"); // it is good once, and need not stay in the history
-addEventListener("hashchange", () => LINK.test(location.hash) && location.reload()); // put into a page that is open
+const SIGN_IN_LINK = /^#link=(.+)$/;
+const [, linkCode] = location.hash.match(SIGN_IN_LINK) ?? [];
+// The link works only once, so it need not stay in the history.
+if (linkCode) history.replaceState(null, "", "/");
+// A sign-in link that is pasted into an open tab changes only the hash, which does not reload the page.
+addEventListener("hashchange", () => SIGN_IN_LINK.test(location.hash) && location.reload());
 
-/** Who has signed in: by the link with which `raftchaos console` opens the page, or before. */
-async function enter() {
-  let why;
-  if (link)
-    await tell("/session", { link }).then(
-      ({ secret }) => keep(secret),
-      (problem) => (why = problem),
+/** Return the current session. If `raftchaos console` opened the page with a sign-in link, redeem that first. */
+async function loadSession() {
+  let linkProblem;
+  if (linkCode)
+    await post("/session", { link: linkCode }).then(
+      ({ secret }) => saveCredential(secret),
+      (problem) => (linkProblem = problem),
     );
-  return ask("/session").catch((problem) => Promise.reject(why ?? problem));
+  return request("/session").catch((problem) => Promise.reject(linkProblem ?? problem));
 }
 
-/** The parts of the address after #/; none for an address that nobody has made here. */
-function place() {
+/** Return the segments of the address after "#/". A malformed address leads to the overview. */
+function currentRoute() {
   try {
     return location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
   } catch {
@@ -58,90 +60,105 @@ function place() {
   }
 }
 
-function usePlace() {
-  const [parts, setParts] = useState(place);
+function useRoute() {
+  const [segments, setSegments] = useState(currentRoute);
   useEffect(() => {
-    const moved = () => setParts(place());
-    addEventListener("hashchange", moved);
-    return () => removeEventListener("hashchange", moved);
+    const onHashChange = () => setSegments(currentRoute());
+    addEventListener("hashchange", onHashChange);
+    return () => removeEventListener("hashchange", onHashChange);
   }, []);
-  return parts;
+  return segments;
 }
 
+/** The root component, which shows the sign-in page until there is a session. */
 function Console() {
   const [session, setSession] = useState(null);
-  const [problem, setProblem] = useState(null); // why there is none
-  const outside = (why) => {
+  // This is the reason why there is no session.
+  const [problem, setProblem] = useState(null);
+  const showSignIn = (reason) => {
     setSession(null);
-    setProblem(why);
-    if (!why.status || why.status >= 500) setTimeout(() => enter().then(setSession, outside), AGAIN);
+    setProblem(reason);
+    if (!reason.status || reason.status >= 500)
+      setTimeout(() => loadSession().then(setSession, showSignIn), SESSION_RETRY_MS);
   };
   useEffect(() => {
-    onSignedOut(outside);
-    entering.then(setSession, outside);
-    askTabs(() => enter().then(setSession, outside));
+    onSignedOut(showSignIn);
+    initialSession.then(setSession, showSignIn);
+    requestCredentialFromTabs(() => loadSession().then(setSession, showSignIn));
   }, []);
-  if (!session) return problem && <SignIn onDone={setSession} problem={problem} />;
-  const leave = () => {
-    forget();
-    outside(new Problem(401, { detail: "you have signed out", code: "left" }));
+  if (!session) return problem && <SignIn onSignedIn={setSession} problem={problem} />;
+  const signOut = () => {
+    clearCredential();
+    showSignIn(new ApiError(401, { detail: "you have signed out", code: "left" }));
   };
   return (
     <Session.Provider value={session}>
-      <Shell leave={leave} />
+      <Shell onSignOut={signOut} />
     </Session.Provider>
   );
 }
 
-function Shell({ leave }) {
+/** The layout around the current page. It also provides the Connectivity context. */
+function Shell({ onSignOut }) {
   const session = useContext(Session);
-  const [name, ...rest] = usePlace();
-  const [live, setLive] = useState(true);
-  const moved = useRef(false);
-  const { data: status, problem, atMs } = useAnswer("/status", { seconds: 3 });
-  useEffect(() => follow(setLive), []);
-  const [title, List, One] = PAGES[Object.hasOwn(PAGES, name) ? name : ""];
-  const Page = rest.length && One ? One : List;
+  const [pageKey, ...detailSegments] = useRoute();
+  const [isStreamOpen, setStreamOpen] = useState(true);
+  const hasNavigated = useRef(false);
+  const { data: status, problem, atMs } = useQuery("/status", { seconds: 3 });
+  useEffect(() => subscribeToEvents(setStreamOpen), []);
+  const [title, MainPage, DetailPage] = PAGES[Object.hasOwn(PAGES, pageKey) ? pageKey : ""];
+  const Page = detailSegments.length && DetailPage ? DetailPage : MainPage;
   useLayoutEffect(() => {
-    document.title = `${rest.join("/") || title} · raftchaos`;
-    if (moved.current) document.querySelector("main h1")?.focus(); // the first page is read from its top
-    moved.current = true;
+    document.title = `${detailSegments.join("/") || title} · raftchaos`;
+    // The first page leaves the focus alone, so that screen readers start at the top.
+    if (hasNavigated.current) document.querySelector("main h1")?.focus();
+    hasNavigated.current = true;
     scrollTo(0, 0);
     document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
-  }, [name, rest.join("/")]);
+  }, [pageKey, detailSegments.join("/")]);
   const reach = problem ? 0 : status?.stale ? PEER : MAJORITY;
-  const alone = status?.stale && !status.quorum.hasQuorum; // then every fault ends by itself
-  const pastMs = status?.stale ? status.confirmedMs : problem ? atMs : 0;
-  const reached = live && reach === MAJORITY;
+  // Without a quorum, every fault is reverted when its lease expires.
+  const lacksQuorum = status?.stale && !status.quorum.hasQuorum;
+  const staleSinceMs = status?.stale ? status.confirmedMs : problem ? atMs : 0;
+  const isLive = isStreamOpen && reach === MAJORITY;
   return (
-    <Reach.Provider value={{ reach, pastMs, alone }}>
-      <a class="skip" href="#main" onClick={skip}>
+    <Connectivity.Provider value={{ reach, staleSinceMs, lacksQuorum }}>
+      <a class="skip" href="#main" onClick={skipToMain}>
         Skip to the page
       </a>
       <header class="top">
-        <HaltButton name={session.name} halted={status?.halted} />
+        <HaltButton userName={session.name} halted={status?.halted} />
         <a class="brand" href="#/">
           <img src="/console/icon.svg" alt="" width="22" height="22" />
           raftchaos
         </a>
         <nav aria-label="Pages">
-          {Object.entries(PAGES).map(([key, [words]]) => (
-            <a key={key} href={`#/${key}`} aria-current={key === name ? "page" : undefined}>
-              {words}
+          {Object.entries(PAGES).map(([key, [label]]) => (
+            <a key={key} href={`#/${key}`} aria-current={key === pageKey ? "page" : undefined}>
+              {label}
             </a>
           ))}
         </nav>
-        <span class={`link ${reached ? "good" : "doubt"}`} role="status">
-          {reached ? (status ? `Live from ${status.name}` : "") : reach === PEER ? "Not live" : "Reconnecting…"}
+        <span class={`link ${isLive ? "good" : "doubt"}`} role="status">
+          {isLive ? (status ? `Live from ${status.name}` : "") : reach === PEER ? "Not live" : "Reconnecting…"}
         </span>
       </header>
-      {status?.halted && <Halted status={status} />}
-      {reach < MAJORITY && <Past status={status} away={problem} alone={alone && !problem} ms={pastMs} />}
-      {status?.tasksUnfinished > 0 && Page !== Overview && <Broken but={Page === Task && rest.join("/")} />}
+      {status?.halted && <HaltBanner status={status} />}
+      {reach < MAJORITY && (
+        <StaleDataBanner
+          status={status}
+          connectionProblem={problem}
+          lacksQuorum={lacksQuorum && !problem}
+          staleSinceMs={staleSinceMs}
+        />
+      )}
+      {status?.tasksUnfinished > 0 && Page !== Overview && (
+        <BrokenServicesBanner exceptTaskId={Page === Task && detailSegments.join("/")} />
+      )}
       <main id="main" tabIndex={-1} class={reach < MAJORITY ? "past" : ""}>
-        <Guarded key={location.hash}>
-          <Page name={rest.join("/")} status={status} away={problem} />
-        </Guarded>
+        <ErrorBoundary key={location.hash}>
+          <Page name={detailSegments.join("/")} status={status} connectionProblem={problem} />
+        </ErrorBoundary>
       </main>
       <footer>
         <span>
@@ -150,19 +167,19 @@ function Shell({ leave }) {
         {status && <span>raftchaos {status.version}</span>}
         {status && <span>cluster {status.cluster.slice(0, 8)}</span>}
         {status?.insecure && <span class="state doubt">insecure: anyone who can reach it controls it</span>}
-        <Action class="plain" needs={0} does={leave}>
+        <ActionButton class="plain" needs={0} perform={onSignOut}>
           Sign out
-        </Action>
+        </ActionButton>
       </footer>
-    </Reach.Provider>
+    </Connectivity.Provider>
   );
 }
 
-/** A page with a defect says so; what is around it, above all the button that halts, goes on. */
-function Guarded({ children }) {
-  const [error] = useErrorBoundary((found) => console.error(found));
+/** Show the error of a page that has crashed. The rest of the console keeps working, above all the halt button. */
+function ErrorBoundary({ children }) {
+  const [error] = useErrorBoundary((caught) => console.error(caught));
   return error ? (
-    <Trouble
+    <ProblemAlert
       problem={{
         message: `This page has a bug: ${error.message}`,
         hint: "The other pages work. `raftchaos` on the command line does all that they do.",
@@ -173,76 +190,79 @@ function Guarded({ children }) {
   );
 }
 
-function skip(event) {
-  event.preventDefault(); // the address stays that of the page
+function skipToMain(event) {
+  // Changing the hash would navigate away from the current page.
+  event.preventDefault();
   document.getElementById("main").focus();
 }
 
-function HaltButton({ name, halted }) {
-  const may = useMay("operator");
-  if (!may) return null;
+function HaltButton({ userName, halted }) {
+  const isOperator = useHasRole("operator");
+  if (!isOperator) return null;
   return (
-    <Action
+    <ActionButton
       class="halt"
       needs={0}
       disabled={halted}
-      doing="Halting…"
-      does={() => halt(`by ${name}, in the console`)}
+      busyLabel="Halting…"
+      perform={() => halt(`by ${userName}, in the console`)}
       title="Revert all faults everywhere, now"
     >
       {halted ? "Halted" : "Halt all"}
-    </Action>
+    </ActionButton>
   );
 }
 
-/** Above every page that may not be true any more: since when, and what happens meanwhile. */
-function Past({ status, away, alone, ms }) {
-  const head = away
-    ? "no peer responds"
-    : alone
-      ? `this peer, ${status.name}, cannot reach a majority`
-      : status.staleReason;
-  const here = status?.activeFaults.length ? "some are still active" : "none is active";
+/** A banner for data that may be out of date. It says since when, and what happens to the faults meanwhile. */
+function StaleDataBanner({ status, connectionProblem, lacksQuorum, staleSinceMs }) {
+  let headline;
+  if (connectionProblem) headline = "no peer responds";
+  else if (lacksQuorum) headline = `this peer, ${status.name}, cannot reach a majority`;
+  else headline = status.staleReason;
+  const localFaults = status?.activeFaults.length ? "some are still active" : "none is active";
   return (
     <aside class="notice" aria-label="Connection">
       <p role="alert">
         <strong>
-          {sentence(head)}
-          {ms > 0 && `; what you see is from ${timeOf(ms)}`}.
+          {capitalize(headline)}
+          {staleSinceMs > 0 && `; what you see is from ${formatTime(staleSinceMs)}`}.
         </strong>{" "}
-        {away && (
-          <Told text="This page reconnects automatically. To revert all faults, run `raftchaos halt` on the machine of a peer." />
+        {connectionProblem && (
+          <ApiMessage text="This page reconnects automatically. To revert all faults, run `raftchaos halt` on the machine of a peer." />
         )}
-        {alone && `Nothing can start, and every fault ends by itself within seconds: ${here} at ${status.name}.`}
+        {lacksQuorum &&
+          `Nothing can start, and every fault ends by itself within seconds: ${localFaults} at ${status.name}.`}
       </p>
-      {alone && <p class="soft">{sentence(status.staleReason)}.</p>}
+      {lacksQuorum && <p class="soft">{capitalize(status.staleReason)}.</p>}
     </aside>
   );
 }
 
-/** Above every page that does not say it itself: the experiments under way whose service broke, `but` the one shown. */
-function Broken({ but }) {
-  const { data } = useAnswer("/tasks?limit=12"); // those under way come first
-  const broken = data?.tasks.filter((task) => task.brokeIn && !hasEnded(task) && task.id !== but) ?? [];
-  if (!broken.length) return null;
+/** A banner that lists the running experiments whose service broke, except the one that the page already shows. */
+function BrokenServicesBanner({ exceptTaskId }) {
+  // The API lists unfinished tasks first.
+  const { data } = useQuery("/tasks?limit=12");
+  const brokenTasks = data?.tasks.filter((task) => task.brokeIn && !hasEnded(task) && task.id !== exceptTaskId) ?? [];
+  if (!brokenTasks.length) return null;
   return (
     <aside class="notice broken" aria-label="Broken services">
-      {broken.map((task) => (
+      {brokenTasks.map((task) => (
         <p role="alert" key={task.id}>
-          <strong>A service broke</strong> in the experiment <a href={path`#/tasks/${task.id}`}>{task.name}</a>.
+          <strong>A service broke</strong> in the experiment <a href={encodePath`#/tasks/${task.id}`}>{task.name}</a>.
         </p>
       ))}
     </aside>
   );
 }
 
-function Halted({ status: { name, quorum, halts, faulty } }) {
-  const may = useMay("admin");
-  const sure = {
+/** A banner that says that the cluster is halted and why, and lets an admin resume. */
+function HaltBanner({ status: { name, quorum, halts, faulty: nodesWithFaults } }) {
+  const isAdmin = useHasRole("admin");
+  const confirmation = {
     title: "Resume experiments?",
     text: "New experiments may start again, and schedules continue. Those that were halted stay ended.",
-    yes: "Resume",
-    no: "Stay halted",
+    confirmLabel: "Resume",
+    cancelLabel: "Stay halted",
   };
   return (
     <aside class="halted" aria-label="Halt">
@@ -251,7 +271,9 @@ function Halted({ status: { name, quorum, halts, faulty } }) {
           {quorum.hasQuorum ? (
             <>
               <strong>Everything is halted.</strong> No experiment can start, and{" "}
-              {faulty.length ? `faults are still active at ${few(faulty)}.` : "all faults are reverted."}
+              {nodesWithFaults.length
+                ? `faults are still active at ${formatNames(nodesWithFaults)}.`
+                : "all faults are reverted."}
             </>
           ) : (
             <>
@@ -261,17 +283,17 @@ function Halted({ status: { name, quorum, halts, faulty } }) {
           )}
         </p>
         <ul>
-          {halts.map((one) => (
-            <li key={one.id}>
-              {one.reason || "no reason given"} · <Moment ms={one.wallMs} />
+          {halts.map((activeHalt) => (
+            <li key={activeHalt.id}>
+              {activeHalt.reason || "no reason given"} · <RelativeTime ms={activeHalt.wallMs} />
             </li>
           ))}
         </ul>
       </div>
-      {may ? (
-        <Action sure={sure} does={() => tell("/resume")}>
+      {isAdmin ? (
+        <ActionButton confirmation={confirmation} perform={() => post("/resume")}>
           Resume…
-        </Action>
+        </ActionButton>
       ) : (
         <span>An admin can resume.</span>
       )}
@@ -279,5 +301,6 @@ function Halted({ status: { name, quorum, halts, faulty } }) {
   );
 }
 
-const entering = enter(); // at once: everything else waits for it
+// Start this request before rendering, because everything else waits for it.
+const initialSession = loadSession();
 render(<Console />, document.body);

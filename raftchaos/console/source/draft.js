@@ -1,7 +1,9 @@
-// The experiment that somebody writes. It stays while the tab is open, also over a reload.
+// Stores the experiment that the user is writing. The draft survives a reload and lasts until the tab is closed.
 
-const KEY = "raftchaos-draft";
-const FIRST = `apiVersion: raftchaos.io/v1
+const STORAGE_KEY = "raftchaos-draft";
+
+/** An experiment that has no steps yet. */
+export const EMPTY_DRAFT = `apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: first}
 spec:
@@ -14,7 +16,5 @@ spec:
   steps: []
 `;
 
-/** An experiment without a step yet. */
-export const EMPTY = FIRST;
-export const draft = () => sessionStorage.getItem(KEY) ?? FIRST;
-export const keep = (text) => sessionStorage.setItem(KEY, text);
+export const loadDraft = () => sessionStorage.getItem(STORAGE_KEY) ?? EMPTY_DRAFT;
+export const saveDraft = (text) => sessionStorage.setItem(STORAGE_KEY, text);

@@ -1,4 +1,5 @@
-// YAML as text and as an object. It is loaded only where somebody writes: it is larger than the rest of the console.
+// The YAML editor, and helpers that turn a form's values into YAML. This module is larger than the rest of the console,
+// so only the pages that need it load it.
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { yaml } from "@codemirror/lang-yaml";
 import { HighlightStyle, syntaxHighlighting } from "@codemirror/language";
@@ -8,7 +9,7 @@ import { EditorView, highlightActiveLine, keymap, lineNumbers } from "@codemirro
 import { tags } from "@lezer/highlight";
 import { parse, parseDocument, stringify } from "yaml";
 
-const look = EditorView.theme({
+const theme = EditorView.theme({
   "&": { height: "100%", color: "var(--ink)", backgroundColor: "var(--card)", fontSize: "13px" },
   "&.cm-focused": { outline: "2px solid var(--accent)", outlineOffset: "-2px" },
   ".cm-scroller": { fontFamily: "ui-monospace, SFMono-Regular, Menlo, Consolas, monospace", lineHeight: "1.55" },
@@ -21,24 +22,30 @@ const look = EditorView.theme({
   },
   ".cm-tooltip": { backgroundColor: "var(--card)", color: "var(--ink)", border: "1px solid var(--line)" },
 });
-const colours = HighlightStyle.define([
+const highlightStyle = HighlightStyle.define([
   { tag: tags.propertyName, color: "var(--accent)" },
   { tag: [tags.comment], color: "var(--soft)" },
   { tag: [tags.string, tags.number, tags.bool, tags.null], color: "var(--ink)" },
 ]);
 
-/** Writing over a selection. Chromium would keep its look by an inline style, and complain that it may not. */
-function replace(event, view) {
+/**
+ * Handle typing over a selection. Left to itself, Chromium preserves the look of the selected text with an inline
+ * style, and then reports a violation of the content security policy.
+ */
+function typeOverSelection(event, view) {
   if (event.inputType !== "insertText" || !event.data || view.state.selection.main.empty) return false;
   event.preventDefault();
   view.dispatch(view.state.replaceSelection(event.data), { userEvent: "input.type", scrollIntoView: true });
   return true;
 }
 
-/** An editor in `place`: `set(text)` replaces the text, `mark(problems)` shows them at their lines, `end()` removes it. */
-export function edit(place, { text, label, onChange }) {
-  // in a shadow root CodeMirror needs no inline style, which the page's policy forbids
-  const root = place.shadowRoot ?? place.attachShadow({ mode: "open" });
+/**
+ * Create an editor in `container`, and return the functions that control it. `onChange` receives the whole text after
+ * each edit. Line numbers start at 1.
+ */
+export function createEditor(container, { text, label, onChange }) {
+  // In a shadow root, CodeMirror needs no inline styles, which the content security policy forbids.
+  const root = container.shadowRoot ?? container.attachShadow({ mode: "open" });
   const view = new EditorView({
     root,
     parent: root,
@@ -50,56 +57,58 @@ export function edit(place, { text, label, onChange }) {
         history(),
         highlightActiveLine(),
         yaml(),
-        syntaxHighlighting(colours),
-        look,
+        syntaxHighlighting(highlightStyle),
+        theme,
         EditorView.lineWrapping,
         EditorView.contentAttributes.of({ "aria-label": label }),
-        keymap.of([...defaultKeymap, ...historyKeymap]), // Tab leaves the editor: nobody is caught in it
-        EditorView.domEventHandlers({ beforeinput: replace }),
+        // Tab is left unbound, so that the editor is not a keyboard trap.
+        keymap.of([...defaultKeymap, ...historyKeymap]),
+        EditorView.domEventHandlers({ beforeinput: typeOverSelection }),
         EditorView.updateListener.of((update) => update.docChanged && onChange(update.state.doc.toString())),
       ],
     }),
   });
   return {
-    set: (text) => view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert: text } }),
-    mark: (problems) => {
+    setText: (text) => view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert: text } }),
+    markProblems: (problems) => {
       const { doc } = view.state;
-      const found = problems.map(({ line, message }) => {
+      const diagnostics = problems.map(({ line, message }) => {
         const { from, to } = doc.line(Math.min(Math.max(line || 1, 1), doc.lines));
         return { from, to, message, severity: "error" };
       });
       view.dispatch(
         setDiagnostics(
           view.state,
-          found.sort((one, other) => one.from - other.from),
+          diagnostics.sort((a, b) => a.from - b.from),
         ),
       );
     },
-    show: (line) => {
+    goToLine: (line) => {
       const { from } = view.state.doc.line(Math.min(Math.max(line || 1, 1), view.state.doc.lines));
       view.dispatch({ selection: { anchor: from }, scrollIntoView: true });
       view.focus();
     },
-    end: () => view.destroy(),
+    destroy: () => view.destroy(),
   };
 }
 
-/** Parts of a form that were written as YAML become values. Throws if one is none. */
-const read = (value) =>
-  value?.yaml !== undefined
-    ? parse(value.yaml)
-    : value && typeof value === "object" && !Array.isArray(value)
-      ? Object.fromEntries(Object.entries(value).map(([name, one]) => [name, read(one)]))
-      : value;
+/** Replace each `{yaml: text}` in a form's value with the parsed text. Throws if a text is not valid YAML. */
+function parseYamlFields(value) {
+  if (value?.yaml !== undefined) return parse(value.yaml);
+  if (!value || typeof value !== "object" || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, parseYamlFields(member)]));
+}
 
-/** A step of an experiment as YAML. */
-export const stepText = (step) => stringify([read(step)]);
+/** Return a step of an experiment as YAML. */
+export const stepToYaml = (step) => stringify([parseYamlFields(step)]);
 
-/** The text of an experiment with one more step; comments and order stay. Throws if the text is no experiment. */
-export function withStep(text, step) {
+/**
+ * Return the text of an experiment with a step appended, preserving comments and order. Throws if the text is invalid.
+ */
+export function appendStep(text, step) {
   const document = parseDocument(text);
   if (document.errors.length) throw document.errors[0];
-  if (document.hasIn(["spec", "steps"])) document.addIn(["spec", "steps"], document.createNode(read(step)));
-  else document.setIn(["spec", "steps"], document.createNode([read(step)]));
+  if (document.hasIn(["spec", "steps"])) document.addIn(["spec", "steps"], document.createNode(parseYamlFields(step)));
+  else document.setIn(["spec", "steps"], document.createNode([parseYamlFields(step)]));
   return document.toString({ lineWidth: 110 });
 }

@@ -1,40 +1,43 @@
+// The fault catalog, and the page of one fault with a form that adds it to the draft experiment.
 import { useEffect, useState } from "preact/hooks";
-import { draft, keep } from "./draft.js";
+import { loadDraft, saveDraft } from "./draft.js";
 import { Fields } from "./form.jsx";
-import { useAnswer } from "./live.js";
-import { Card, Title, Trouble, Waiting } from "./parts.jsx";
-import { sentence } from "./words.js";
+import { useQuery } from "./live.js";
+import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
+import { capitalize } from "./format.js";
 
+// These are pairs of `[title, predicate]`. A fault belongs to the first group that it matches.
 const GROUPS = [
-  ["HTTP through a proxy", (one) => one.protocol === "http"],
-  ["Connections through a proxy", (one) => one.protocol === "tcp"],
-  ["Kubernetes", (one) => one.needs.includes("kubernetes")],
-  ["The network of a node", (one) => one.needs.includes("netAdmin")],
+  ["HTTP through a proxy", (fault) => fault.protocol === "http"],
+  ["Connections through a proxy", (fault) => fault.protocol === "tcp"],
+  ["Kubernetes", (fault) => fault.needs.includes("kubernetes")],
+  ["The network of a node", (fault) => fault.needs.includes("netAdmin")],
   ["Processes, disks, memory and clocks", () => true],
 ];
 
-/** The catalogue: what can be broken. */
+/** The searchable catalog of all faults. */
 export function Faults() {
-  const { data, problem } = useAnswer("/faults", { seconds: Infinity, events: false });
-  const [wanted, setWanted] = useState("");
-  const words = wanted.toLowerCase().split(/\s+/);
-  const found =
-    data?.faults.filter((one) => words.every((word) => `${one.type} ${one.summary}`.toLowerCase().includes(word))) ??
-    [];
-  const groups = Map.groupBy(found, (one) => GROUPS.find(([, holds]) => holds(one))[0]);
+  const { data, problem } = useQuery("/faults", { seconds: Infinity, events: false });
+  const [searchText, setSearchText] = useState("");
+  const words = searchText.toLowerCase().split(/\s+/);
+  const matchingFaults =
+    data?.faults.filter((fault) =>
+      words.every((word) => `${fault.type} ${fault.summary}`.toLowerCase().includes(word)),
+    ) ?? [];
+  const groups = Map.groupBy(matchingFaults, (fault) => GROUPS.find(([, matches]) => matches(fault))[0]);
   return (
     <>
-      <Title about="What can be broken. Every fault is reverted automatically.">Faults</Title>
+      <PageTitle subtitle="What can be broken. Every fault is reverted automatically.">Faults</PageTitle>
       <input
         type="search"
         class="search"
         aria-label="Find a fault"
         placeholder="Find a fault: slow, dns, disk …"
-        value={wanted}
-        onInput={(event) => setWanted(event.target.value)}
+        value={searchText}
+        onInput={(event) => setSearchText(event.target.value)}
       />
-      {!data && <Waiting problem={problem} />}
-      {data && !found.length && (
+      {!data && <Loading problem={problem} />}
+      {data && !matchingFaults.length && (
         <p class="none" role="status">
           No fault matches this search.
         </p>
@@ -42,12 +45,12 @@ export function Faults() {
       {GROUPS.filter(([name]) => groups.has(name)).map(([name]) => (
         <Card key={name} title={name}>
           <ul class="faults">
-            {groups.get(name).map((one) => (
-              <li key={one.type}>
-                <a href={`#/faults/${encodeURIComponent(one.type)}`}>{one.type}</a>
-                <span class="soft">{sentence(one.summary)}</span>
-                {one.whyNot && (
-                  <span class="state doubt" title={one.whyNot}>
+            {groups.get(name).map((fault) => (
+              <li key={fault.type}>
+                <a href={`#/faults/${encodeURIComponent(fault.type)}`}>{fault.type}</a>
+                <span class="soft">{capitalize(fault.summary)}</span>
+                {fault.whyNot && (
+                  <span class="state doubt" title={fault.whyNot}>
                     not on {data.node}
                   </span>
                 )}
@@ -60,20 +63,20 @@ export function Faults() {
   );
 }
 
-/** One fault with a form for it, which writes a step of an experiment. */
+/** The page of one fault, with a form that turns it into a step of an experiment. */
 export function Fault({ name }) {
-  const { data, problem } = useAnswer("/faults", { seconds: Infinity, events: false });
-  const fault = data?.faults.find((one) => one.type === name);
+  const { data, problem } = useQuery("/faults", { seconds: Infinity, events: false });
+  const fault = data?.faults.find((candidate) => candidate.type === name);
   if (!fault)
     return (
       <>
-        <Title>{name}</Title>
-        {data ? <p class="none">There is no such fault.</p> : <Waiting problem={problem} />}
+        <PageTitle>{name}</PageTitle>
+        {data ? <p class="none">There is no such fault.</p> : <Loading problem={problem} />}
       </>
     );
   return (
     <>
-      <Title about={sentence(fault.summary)}>{fault.type}</Title>
+      <PageTitle subtitle={capitalize(fault.summary)}>{fault.type}</PageTitle>
       {fault.whyNot && (
         <p class="notice">
           <strong>Not on {data.node}:</strong> {fault.whyNot}
@@ -85,33 +88,33 @@ export function Fault({ name }) {
 }
 
 function StepForm({ fault }) {
-  const { data: nodes } = useAnswer("/nodes", { seconds: 60, events: false });
+  const { data: cluster } = useQuery("/nodes", { seconds: 60, events: false });
   const [seconds, setSeconds] = useState(30);
   const [parameters, setParameters] = useState({});
-  const [tools, setTools] = useState(null);
+  const [editorModule, setEditorModule] = useState(null);
   const [problem, setProblem] = useState(null);
-  useEffect(() => void import("./editor.js").then(setTools, setProblem), []);
+  useEffect(() => void import("./editor.js").then(setEditorModule, setProblem), []);
   const step = {
     name: fault.type.replaceAll("_", " "),
     scenario: fault.type,
     durationSeconds: seconds,
   };
   if (Object.keys(parameters).length) step.parameters = parameters;
-  const proxies = [...new Set(nodes?.nodes.flatMap((node) => node.proxies))].sort();
+  const proxies = [...new Set(cluster?.nodes.flatMap((node) => node.proxies))].sort();
   const submit = (event) => {
     event.preventDefault();
     try {
-      keep(tools.withStep(draft(), step));
+      saveDraft(editorModule.appendStep(loadDraft(), step));
       location.hash = "#/compose";
     } catch (error) {
       setProblem(error);
     }
   };
-  let text = "";
+  let stepYaml = "";
   try {
-    text = tools?.stepText(step) ?? "";
+    stepYaml = editorModule?.stepToYaml(step) ?? "";
   } catch (error) {
-    text = `# ${error.message}`;
+    stepYaml = `# ${error.message}`;
   }
   return (
     <form class="columns" onSubmit={submit}>
@@ -132,14 +135,19 @@ function StepForm({ fault }) {
             How long the fault is active{fault.kind === "oneShot" && " at most"}, in seconds.
           </span>
         </div>
-        <Fields schema={fault.parameters} value={parameters} onChange={setParameters} names={{ proxy: proxies }} />
+        <Fields
+          schema={fault.parameters}
+          value={parameters}
+          onChange={setParameters}
+          suggestions={{ proxy: proxies }}
+        />
       </Card>
       <Card title="As a step" class="sticky">
         <pre tabIndex={0} aria-label="The step as YAML">
-          {text}
+          {stepYaml}
         </pre>
-        <Trouble problem={problem} />
-        <button class="primary" disabled={!tools}>
+        <ProblemAlert problem={problem} />
+        <button class="primary" disabled={!editorModule}>
           Add to the experiment
         </button>
       </Card>

@@ -1,60 +1,65 @@
-// A form made from the JSON schema of a fault's parameters. Its value has only what somebody has filled in.
+// A form that is generated from the JSON schema of a fault's parameters. Its value contains only what the user filled
+// in.
 import { useState } from "preact/hooks";
 
-/** What a field asks for: its kind, with the schema without references and `null`. */
-function settle(schema, defs) {
-  const { anyOf, $ref, ...own } = schema;
-  if ($ref) return settle({ ...defs[$ref.split("/").at(-1)], ...own }, defs);
+/** Return a schema with references and nullability resolved, and with `kind` set to the type of input that it needs. */
+function resolveField(schema, defs) {
+  const { anyOf, $ref, ...keywords } = schema;
+  if ($ref) return resolveField({ ...defs[$ref.split("/").at(-1)], ...keywords }, defs);
   if (anyOf) {
-    const choices = anyOf.filter((one) => one.type !== "null");
-    if (choices.length === 1) return settle({ ...choices[0], ...own }, defs);
-    const list = choices.find((one) => one.type === "array" && !one.items?.$ref);
-    return { ...own, kind: list ? "list" : "yaml" };
+    const alternatives = anyOf.filter((alternative) => alternative.type !== "null");
+    if (alternatives.length === 1) return resolveField({ ...alternatives[0], ...keywords }, defs);
+    const listSchema = alternatives.find((alternative) => alternative.type === "array" && !alternative.items?.$ref);
+    return { ...keywords, kind: listSchema ? "list" : "yaml" };
   }
-  if (own.enum) return { ...own, kind: "choice" };
-  if (own.properties) return { ...own, kind: "part" };
-  return { ...own, kind: { boolean: "flag", number: "number", integer: "number", string: "text" }[own.type] ?? "yaml" };
+  if (keywords.enum) return { ...keywords, kind: "choice" };
+  if (keywords.properties) return { ...keywords, kind: "part" };
+  return {
+    ...keywords,
+    kind: { boolean: "flag", number: "number", integer: "number", string: "text" }[keywords.type] ?? "yaml",
+  };
 }
 
-/** The fields of an object. `value` is what is filled in, `names` offers values by the name of a field. */
-export function Fields({ schema, defs = schema.$defs ?? {}, value, onChange, names = {}, id = "field" }) {
+/** The inputs for the properties of an object. `suggestions` maps the name of a field to values that it offers. */
+export function Fields({ schema, defs = schema.$defs ?? {}, value, onChange, suggestions = {}, id = "field" }) {
   const required = schema.required ?? [];
-  const fields = Object.entries(schema.properties).map(([name, one]) => [name, settle(one, defs)]);
-  const set = (name, found) => {
+  const fields = Object.entries(schema.properties).map(([name, property]) => [name, resolveField(property, defs)]);
+  const setField = (name, newValue) => {
     const { [name]: _, ...others } = value;
-    onChange(found === undefined ? others : { ...others, [name]: found });
+    onChange(newValue === undefined ? others : { ...others, [name]: newValue });
   };
-  const draw = ([name, field]) => (
+  const renderField = ([name, field]) => (
     <Field
       key={name}
       id={`${id}-${name}`}
       name={name}
       field={field}
       defs={defs}
-      names={names}
+      suggestions={suggestions}
       required={required.includes(name)}
       value={value[name]}
-      onChange={(found) => set(name, found)}
+      onChange={(newValue) => setField(name, newValue)}
     />
   );
-  const rare = ([name, field]) =>
+  const isAdvanced = ([name, field]) =>
     !required.includes(name) &&
     (field.kind === "part" || field.kind === "yaml" || (field.kind === "flag" && !field.default));
   return (
     <>
-      {fields.filter((one) => !rare(one)).map(draw)}
-      {fields.some(rare) && (
+      {fields.filter((entry) => !isAdvanced(entry)).map(renderField)}
+      {fields.some(isAdvanced) && (
         <details>
           <summary>More</summary>
-          {fields.filter(rare).map(draw)}
+          {fields.filter(isAdvanced).map(renderField)}
         </details>
       )}
     </>
   );
 }
 
-function Field({ id, name, field, defs, names, required, value, onChange }) {
-  const about = field.description && (
+/** The input for one property. Clearing it calls `onChange` with undefined. */
+function Field({ id, name, field, defs, suggestions, required, value, onChange }) {
+  const description = field.description && (
     <span class="about" id={`${id}-about`}>
       {field.description}
     </span>
@@ -63,20 +68,21 @@ function Field({ id, name, field, defs, names, required, value, onChange }) {
     return (
       <fieldset>
         <legend>{name}</legend>
-        {about}
+        {description}
         <Fields
           schema={value || required ? field : { ...field, required: [] }}
           defs={defs}
-          names={names}
+          suggestions={suggestions}
           id={id}
           value={value ?? {}}
-          onChange={(found) => onChange(Object.keys(found).length ? found : undefined)}
+          onChange={(newValue) => onChange(Object.keys(newValue).length ? newValue : undefined)}
         />
       </fieldset>
     );
   }
-  const common = { id, name, required, "aria-describedby": about ? `${id}-about` : undefined };
-  const typed = (read) => (event) => onChange(event.target.value.trim() ? read(event.target.value) : undefined);
+  const inputProps = { id, name, required, "aria-describedby": description ? `${id}-about` : undefined };
+  const inputHandler = (parse) => (event) =>
+    onChange(event.target.value.trim() ? parse(event.target.value) : undefined);
   return (
     <div class={`field ${field.kind}`}>
       <label for={id}>
@@ -85,78 +91,80 @@ function Field({ id, name, field, defs, names, required, value, onChange }) {
       </label>
       {field.kind === "flag" ? (
         <input
-          {...common}
+          {...inputProps}
           required={false}
           type="checkbox"
           checked={value ?? field.default}
           onChange={(event) => onChange(event.target.checked === field.default ? undefined : event.target.checked)}
         />
       ) : field.kind === "choice" ? (
-        <select {...common} value={value ?? ""} onChange={typed(String)}>
+        <select {...inputProps} value={value ?? ""} onChange={inputHandler(String)}>
           <option value="">{field.default ?? "–"}</option>
           {field.enum
-            .filter((one) => one !== field.default)
-            .map((one) => (
-              <option key={one}>{one}</option>
+            .filter((option) => option !== field.default)
+            .map((option) => (
+              <option key={option}>{option}</option>
             ))}
         </select>
       ) : field.kind === "number" ? (
         <input
-          {...common}
+          {...inputProps}
           type="number"
           step={field.type === "integer" ? 1 : "any"}
           min={field.minimum}
           max={field.maximum}
           placeholder={field.default}
           value={value ?? ""}
-          onInput={typed(Number)}
+          onInput={inputHandler(Number)}
         />
       ) : (
         <>
-          <Text
-            {...common}
-            list={names[name] && `${id}-names`}
+          <TextInput
+            {...inputProps}
+            list={suggestions[name] && `${id}-names`}
             maxLength={field.maxLength}
             placeholder={
               field.default ??
               (field.kind === "list" ? "one, or several with commas" : field.kind === "yaml" ? "as YAML" : undefined)
             }
-            value={shown(value)}
-            onInput={typed(field.kind === "list" ? listed : field.kind === "yaml" ? asYaml : String)}
+            value={valueToText(value)}
+            onInput={inputHandler(field.kind === "list" ? parseList : field.kind === "yaml" ? asYaml : String)}
           />
-          {names[name] && (
+          {suggestions[name] && (
             <datalist id={`${id}-names`}>
-              {names[name].map((one) => (
-                <option key={one} value={one} />
+              {suggestions[name].map((suggestion) => (
+                <option key={suggestion} value={suggestion} />
               ))}
             </datalist>
           )}
         </>
       )}
-      {about}
+      {description}
     </div>
   );
 }
 
-/** It keeps what is typed: "web, " is not yet what its value will be. */
-function Text({ value, onInput, ...more }) {
+/**
+ * An input that keeps its own text, because an unfinished one such as "web, " would not survive parsing and formatting.
+ */
+function TextInput({ value, onInput, ...attributes }) {
   const [text, setText] = useState(value);
-  const type = (event) => {
+  const handleInput = (event) => {
     setText(event.target.value);
     onInput(event);
   };
-  return <input {...more} type="text" value={text} onInput={type} />;
+  return <input {...attributes} type="text" value={text} onInput={handleInput} />;
 }
 
-const shown = (value) => value?.yaml ?? (Array.isArray(value) ? value.join(", ") : value) ?? "";
+const valueToText = (value) => value?.yaml ?? (Array.isArray(value) ? value.join(", ") : value) ?? "";
 const asYaml = (text) => ({ yaml: text });
 
-/** One value, or several with commas between them; whole numbers are numbers. */
-function listed(text) {
-  const found = text
+/** Parse comma-separated text into a list, or into a single value if there is only one. Integers become numbers. */
+function parseList(text) {
+  const items = text
     .split(",")
-    .map((one) => one.trim())
+    .map((item) => item.trim())
     .filter(Boolean)
-    .map((one) => (/^\d{1,9}$/.test(one) ? Number(one) : one));
-  return found.length > 1 ? found : found[0];
+    .map((item) => (/^\d{1,9}$/.test(item) ? Number(item) : item));
+  return items.length > 1 ? items : items[0];
 }

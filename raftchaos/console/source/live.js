@@ -1,120 +1,140 @@
-// What is on the screen is always the newest answer of the API. There is no other state to keep right: an event says
-// only that something has changed, and then everything that is shown is asked again.
+// Keeps the data on the screen up to date. The latest responses of the API are the only state. A cluster event does not
+// change them directly: it invalidates them, and they are fetched again.
 import { createContext } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { ask } from "./api.js";
-import { caller } from "./session.js";
+import { request } from "./api.js";
+import { authHeaders } from "./session.js";
 
-const AT_MOST = 1000; // ms between two questions for the same, however many events arrive
-const AGAIN = 3; // seconds after which a question that failed is asked again
-const REFUSED = [401, 403]; // which would be answered the same
+// This applies to each path, however many events arrive.
+const MIN_FETCH_INTERVAL_MS = 1000;
+const RETRY_SECONDS = 3;
+// Retrying would only get the same response.
+const PERMANENT_FAILURES = [401, 403];
 
-/** One question that somebody on the page wants answered, again and again. */
-class Watched {
-  readers = new Set();
-  found = {};
-  asked = 0;
-  asking = false;
+/** One API path that is fetched repeatedly. All components that show its data share one Query. */
+class Query {
+  subscribers = new Set();
+  result = {};
+  lastFetchMs = 0;
+  isFetching = false;
   timer = 0;
 
   constructor(path) {
     this.path = path;
   }
 
-  /** Ask again, as soon as that is not too often. */
-  stale() {
-    if (this.asking) this.missed = true;
-    else this.after(Math.max(0, this.asked + AT_MOST - Date.now()));
+  /** Fetch again as soon as the minimum interval allows. */
+  invalidate() {
+    if (this.isFetching) this.invalidatedDuringFetch = true;
+    else this.scheduleFetch(Math.max(0, this.lastFetchMs + MIN_FETCH_INTERVAL_MS - Date.now()));
   }
 
-  after(wait) {
-    const due = Date.now() + wait;
-    if (this.timer && this.due <= due) return;
+  /** Fetch after `delayMs`, unless an earlier fetch is already scheduled. */
+  scheduleFetch(delayMs) {
+    const dueMs = Date.now() + delayMs;
+    if (this.timer && this.dueMs <= dueMs) return;
     clearTimeout(this.timer);
-    this.due = due;
-    this.timer = setTimeout(() => this.ask(), wait);
+    this.dueMs = dueMs;
+    this.timer = setTimeout(() => this.fetch(), delayMs);
   }
 
-  async ask() {
+  /** Fetch the path, notify the subscribers, and schedule the next fetch. */
+  async fetch() {
     clearTimeout(this.timer);
     this.timer = 0;
-    this.asking = true;
-    this.missed = false;
-    this.asked = Date.now();
+    this.isFetching = true;
+    this.invalidatedDuringFetch = false;
+    this.lastFetchMs = Date.now();
     try {
-      this.found = { data: await ask(this.path), atMs: Date.now() };
+      this.result = { data: await request(this.path), atMs: Date.now() };
     } catch (problem) {
-      this.found = { ...(problem.status ? {} : left.get(this.path)), ...this.found, problem };
+      // Keep the previous data. If no peer responded, fall back on the data from an earlier visit to the page.
+      this.result = { ...(problem.status ? {} : cachedResults.get(this.path)), ...this.result, problem };
     }
-    this.asking = false;
-    for (const reader of this.readers) reader.take(this.found);
-    if (!this.readers.size || document.hidden) return;
-    if (this.missed) this.stale();
-    const failed = this.found.problem && !REFUSED.includes(this.found.problem.status);
-    const every = Math.min(this.every, failed ? AGAIN : Infinity);
-    if (every < Infinity) this.after(every * 1000);
+    this.isFetching = false;
+    for (const subscriber of this.subscribers) subscriber.setResult(this.result);
+    if (!this.subscribers.size || document.hidden) return;
+    if (this.invalidatedDuringFetch) this.invalidate();
+    const failed = this.result.problem && !PERMANENT_FAILURES.includes(this.result.problem.status);
+    const intervalSeconds = Math.min(this.intervalSeconds, failed ? RETRY_SECONDS : Infinity);
+    if (intervalSeconds < Infinity) this.scheduleFetch(intervalSeconds * 1000);
   }
 
-  /** Seconds between two questions; Infinity for what never changes. */
-  get every() {
-    return Math.min(...[...this.readers].map((reader) => reader.seconds));
+  /** The shortest polling interval that a subscriber wants. It is Infinity for data that never changes. */
+  get intervalSeconds() {
+    return Math.min(...[...this.subscribers].map((subscriber) => subscriber.seconds));
   }
 
-  get eventful() {
-    return [...this.readers].some((reader) => reader.events);
+  get refreshesOnEvents() {
+    return [...this.subscribers].some((subscriber) => subscriber.events);
   }
 }
 
-/** Whom the page reaches now, up to when what it shows is known (`pastMs`, 0 while it is live), and whether that is from a
- * peer without a majority (`alone`). */
-export const Reach = createContext({ reach: 0, pastMs: 0, alone: false });
-export const [PEER, MAJORITY] = [1, 2];
+/**
+ * The state of the connection to the cluster.
+ *
+ * - `reach` is 0 if no peer responds, PEER if one responds with stale data, and otherwise MAJORITY.
+ * - `staleSinceMs` is the last time at which the data was known to be current, or 0 while it is live.
+ * - `lacksQuorum` says that the responding peer cannot reach a majority.
+ */
+export const Connectivity = createContext({ reach: 0, staleSinceMs: 0, lacksQuorum: false });
+export const PEER = 1;
+export const MAJORITY = 2;
 
-const watched = new Map();
-const left = new Map(); // the newest answers for pages that were left: what they show while no peer answers
-const LEFT = 40;
+const activeQueries = new Map();
+// The last results of queries that are no longer active, oldest first. Pages show them while no peer responds.
+const cachedResults = new Map();
+const MAX_CACHED_RESULTS = 40;
 
 /**
- * The newest answer to a question, as `{data, atMs, problem}`; `data` stays when a later question fails. It is asked
- * again every `seconds`, and with `events` whenever something happens in the cluster. No path: no question.
+ * Return the latest result of fetching `path`, as `{data, atMs, problem}`. `data` is kept when a later request fails.
+ *
+ * The path is polled every `seconds`. With `events`, it is also fetched after each cluster event. If `path` is empty,
+ * nothing is fetched.
  */
-export function useAnswer(path, { seconds = 10, events = true } = {}) {
-  const [found, take] = useState(() => watched.get(path)?.found ?? {});
+export function useQuery(path, { seconds = 10, events = true } = {}) {
+  const [result, setResult] = useState(() => activeQueries.get(path)?.result ?? {});
   useLayoutEffect(() => {
-    if (!path) return take({});
-    let one = watched.get(path);
-    if (!one) watched.set(path, (one = new Watched(path)));
-    const reader = { take, seconds, events };
-    take(one.found);
-    one.readers.add(reader);
-    if (one.asked) one.stale();
-    else one.ask();
+    if (!path) return setResult({});
+    let query = activeQueries.get(path);
+    if (!query) {
+      query = new Query(path);
+      activeQueries.set(path, query);
+    }
+    const subscriber = { setResult, seconds, events };
+    setResult(query.result);
+    query.subscribers.add(subscriber);
+    if (query.lastFetchMs) query.invalidate();
+    else query.fetch();
     return () => {
-      one.readers.delete(reader);
-      if (one.readers.size) return;
-      clearTimeout(one.timer);
-      watched.delete(path);
-      left.delete(path);
-      left.set(path, { data: one.found.data, atMs: one.found.atMs });
-      if (left.size > LEFT) left.delete(left.keys().next().value);
+      query.subscribers.delete(subscriber);
+      if (query.subscribers.size) return;
+      clearTimeout(query.timer);
+      activeQueries.delete(path);
+      cachedResults.delete(path);
+      cachedResults.set(path, { data: query.result.data, atMs: query.result.atMs });
+      if (cachedResults.size > MAX_CACHED_RESULTS) cachedResults.delete(cachedResults.keys().next().value);
     };
   }, [path, seconds, events]);
-  return found;
+  return result;
 }
 
-const refresh = (all) => {
-  for (const one of watched.values()) if (one.eventful || (all && one.every < Infinity)) one.stale();
+/** Invalidate the queries that refresh on events, and with `includePolled` also those that are only polled. */
+const invalidateQueries = (includePolled) => {
+  for (const query of activeQueries.values())
+    if (query.refreshesOnEvents || (includePolled && query.intervalSeconds < Infinity)) query.invalidate();
 };
 
-/** Everything that may change is asked again: after something was done here. */
-export const changed = () => refresh(true);
+/** Fetch again everything that can change. Call this after an action of the user. */
+export const invalidateAll = () => invalidateQueries(true);
 
 /**
- * Follow the cluster's events until the returned function is called. `tell` gets true when the stream is open, false
- * when it is not. What happens between two streams is not missed: each begins with all questions.
+ * Listen to the cluster's event stream until the returned function is called. `onConnectionChange` receives whether the
+ * stream is open. Each new stream starts by invalidating the queries, so changes between two streams are not missed.
  */
-export function follow(tell) {
-  left.clear(); // somebody else may have signed in
+export function subscribeToEvents(onConnectionChange) {
+  // A different user may have signed in.
+  cachedResults.clear();
   let stream, timer;
   const close = () => {
     clearTimeout(timer);
@@ -122,21 +142,24 @@ export function follow(tell) {
   };
   const open = async () => {
     close();
-    if (document.hidden) return; // a browser has six connections to a host, for all its tabs together
-    const { signal } = (stream = new AbortController());
+    // A browser opens at most six connections to a host, for all its tabs together.
+    if (document.hidden) return;
+    stream = new AbortController();
+    const { signal } = stream;
     try {
-      const answer = await fetch("/api/v1/events", { headers: caller(), signal }); // an EventSource sends no such header
-      if (answer.ok) {
-        tell(true);
-        refresh(true);
-        const reader = answer.body.getReader();
-        while (!(await reader.read()).done) refresh(false);
+      // This uses fetch because an EventSource cannot send the Authorization header.
+      const response = await fetch("/api/v1/events", { headers: authHeaders(), signal });
+      if (response.ok) {
+        onConnectionChange(true);
+        invalidateQueries(true);
+        const reader = response.body.getReader();
+        while (!(await reader.read()).done) invalidateQueries(false);
       }
     } catch {
-      // the peer is gone, or nobody looks at this page any more
+      // The peer is gone, or the stream was closed on purpose. Both cases are handled below.
     }
     if (signal.aborted) return;
-    tell(false);
+    onConnectionChange(false);
     timer = setTimeout(open, 1000);
   };
   open();

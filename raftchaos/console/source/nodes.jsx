@@ -1,69 +1,72 @@
+// The nodes page: all members of the cluster, with actions to drain, promote and remove them.
 import { useContext } from "preact/hooks";
-import { ask, path, tell } from "./api.js";
-import { Reach, useAnswer } from "./live.js";
-import { Action, Card, State, Table, Title, Waiting } from "./parts.jsx";
+import { encodePath, post, request } from "./api.js";
+import { Connectivity, useQuery } from "./live.js";
+import { ActionButton, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
 import { useHealthScores } from "./peers.js";
-import { useMay } from "./session.js";
-import { byName, count, few } from "./words.js";
+import { useHasRole } from "./session.js";
+import { compareNames, formatCount, formatNames } from "./format.js";
 
-/** All members of the cluster. */
 export function Nodes() {
-  const { data, problem } = useAnswer("/nodes", { seconds: 5 });
+  const { data, problem } = useQuery("/nodes", { seconds: 5 });
   const scores = useHealthScores(data?.nodes);
-  const { pastMs } = useContext(Reach); // runs end by themselves
-  const [operator, admin] = [useMay("operator"), useMay("admin")];
-  const releases = new Set(data?.nodes.map((node) => node.version)).size; // one is told at the bottom of the page
-  const score = (node) => (scores[node.name] == null ? "–" : Math.round(scores[node.name]));
-  const state = (node) => (node.status === "active" && !node.reachable ? "unreachable" : node.status);
-  const labels = (node) =>
+  // Stale data does not show runs, because they may have ended by now.
+  const { staleSinceMs } = useContext(Connectivity);
+  const isOperator = useHasRole("operator");
+  const isAdmin = useHasRole("admin");
+  // If all nodes have the same version, the footer already shows it.
+  const versionCount = new Set(data?.nodes.map((node) => node.version)).size;
+  const healthOf = (node) => (scores[node.name] == null ? "–" : Math.round(scores[node.name]));
+  const stateOf = (node) => (node.status === "active" && !node.reachable ? "unreachable" : node.status);
+  const renderLabels = (node) =>
     Object.entries(node.labels).map(([name, value]) => (
       <span class="label" key={name}>
         {name}={value}
       </span>
     ));
-  const deeds = (node) => (
+  const renderActions = (node) => (
     <span class="actions">
-      {operator &&
+      {isOperator &&
         (node.drained ? (
-          <Action does={() => tell(path`/nodes/${node.name}/undrain`)}>Allow runs</Action>
+          <ActionButton perform={() => post(encodePath`/nodes/${node.name}/undrain`)}>Allow runs</ActionButton>
         ) : (
-          <Action does={() => tell(path`/nodes/${node.name}/drain`)} title="It gets no new runs">
+          <ActionButton perform={() => post(encodePath`/nodes/${node.name}/drain`)} title="It gets no new runs">
             Drain
-          </Action>
+          </ActionButton>
         ))}
-      {admin && node.role === "observer" && (
-        <Action does={() => tell(path`/nodes/${node.name}/promote`)}>Make a voter</Action>
+      {isAdmin && node.role === "observer" && (
+        <ActionButton perform={() => post(encodePath`/nodes/${node.name}/promote`)}>Make a voter</ActionButton>
       )}
-      {admin && (
-        <Action
-          does={() => ask(path`/nodes/${node.name}`, { method: "DELETE" })}
-          sure={{
+      {isAdmin && (
+        <ActionButton
+          perform={() => request(encodePath`/nodes/${node.name}`, { method: "DELETE" })}
+          confirmation={{
             title: `Remove ${node.name} from the cluster?`,
             text: "Its peer shuts down. It can rejoin only as a new node.",
-            yes: "Remove",
+            confirmLabel: "Remove",
           }}
         >
           Remove…
-        </Action>
+        </ActionButton>
       )}
     </span>
   );
   return (
     <>
-      <Title about={data && count(data.nodes.length, "node")}>Nodes</Title>
+      <PageTitle subtitle={data && formatCount(data.nodes.length, "node")}>Nodes</PageTitle>
       <Card>
         {data ? (
           <Table
             label="Nodes"
-            keyOf={(node) => node.name}
-            rows={data.nodes.toSorted((one, other) => byName(one.name, other.name))}
-            none="No nodes."
+            rowKey={(node) => node.name}
+            rows={data.nodes.toSorted((a, b) => compareNames(a.name, b.name))}
+            emptyMessage="No nodes."
             columns={[
               [
                 "Node",
                 (node) => (
                   <>
-                    {node.name} {node.leader && <State of="running">leader</State>}
+                    {node.name} {node.leader && <StateBadge state="running">leader</StateBadge>}
                   </>
                 ),
               ],
@@ -71,23 +74,23 @@ export function Nodes() {
                 "State",
                 (node) => (
                   <>
-                    <State of={state(node) === "active" ? "ok" : state(node)}>{state(node)}</State>{" "}
-                    {node.drained && <State of="paused">drained</State>}
+                    <StateBadge state={stateOf(node) === "active" ? "ok" : stateOf(node)}>{stateOf(node)}</StateBadge>{" "}
+                    {node.drained && <StateBadge state="paused">drained</StateBadge>}
                   </>
                 ),
               ],
-              ["Health", score],
+              ["Health", healthOf],
               ["Role", (node) => node.role || "not a member"],
-              ["Labels", (node) => (Object.keys(node.labels).length ? labels(node) : "–")],
+              ["Labels", (node) => (Object.keys(node.labels).length ? renderLabels(node) : "–")],
               ["Environment", (node) => node.environment || "–"],
-              ["Proxies", (node) => few(node.proxies) || "–"],
-              ["Runs", (node) => (!pastMs && node.liveRuns.length) || "–"],
-              ["Release", (node) => (releases > 1 ? node.version : "–")],
-              ...(operator ? [["Actions", deeds]] : []),
+              ["Proxies", (node) => formatNames(node.proxies) || "–"],
+              ["Runs", (node) => (!staleSinceMs && node.liveRuns.length) || "–"],
+              ["Release", (node) => (versionCount > 1 ? node.version : "–")],
+              ...(isOperator ? [["Actions", renderActions]] : []),
             ]}
           />
         ) : (
-          <Waiting problem={problem} />
+          <Loading problem={problem} />
         )}
       </Card>
     </>

@@ -1,76 +1,90 @@
+// The overview page: whether it is safe to start an experiment, followed by the nodes and by running, scheduled and
+// recent experiments.
 import { useContext } from "preact/hooks";
-import { path } from "./api.js";
-import { Reach, useAnswer } from "./live.js";
-import { Card, Moment, Outcome, Waiting } from "./parts.jsx";
+import { encodePath } from "./api.js";
+import { Connectivity, useQuery } from "./live.js";
+import { Card, Loading, OutcomeBadge, RelativeTime } from "./components.jsx";
 import { TaskTable } from "./tasks.jsx";
 import { useHealthScores } from "./peers.js";
-import { useMay } from "./session.js";
-import { byName, count, hasEnded, sentence } from "./words.js";
+import { useHasRole } from "./session.js";
+import { capitalize, compareNames, formatCount, hasEnded } from "./format.js";
 
-/** First of all: is it safe to start? Then what there is, what runs, and what will. */
-export function Overview({ status, away }) {
-  const { data: found, problem } = useAnswer("/nodes");
-  const scores = useHealthScores(found?.nodes);
-  const { data: tasks, problem: noTasks } = useAnswer("/tasks?limit=12");
-  const { data: timed, problem: noTimed } = useAnswer("/schedules", { seconds: 30 });
-  if (!status) return <Waiting problem={away} />;
-  const running = tasks?.tasks.filter((task) => !hasEnded(task)) ?? [];
-  const ended = tasks?.tasks.filter(hasEnded).slice(0, 6) ?? [];
+export function Overview({ status, connectionProblem }) {
+  const { data: cluster, problem: nodesProblem } = useQuery("/nodes");
+  const scores = useHealthScores(cluster?.nodes);
+  const { data: taskList, problem: tasksProblem } = useQuery("/tasks?limit=12");
+  const { data: scheduleList, problem: schedulesProblem } = useQuery("/schedules", { seconds: 30 });
+  if (!status) return <Loading problem={connectionProblem} />;
+  const running = taskList?.tasks.filter((task) => !hasEnded(task)) ?? [];
+  const ended = taskList?.tasks.filter(hasEnded).slice(0, 6) ?? [];
   return (
     <>
-      <Safe status={status} away={away} scores={scores} />
+      <SafetySummary status={status} connectionProblem={connectionProblem} scores={scores} />
       {running.map((task) => (
-        <Running key={task.id} task={task} />
+        <RunningTask key={task.id} task={task} />
       ))}
       <div class="columns even">
         <Card title="Nodes" aside={<a href="#/nodes">All nodes</a>}>
-          {found ? <Zones nodes={found.nodes} scores={scores} /> : <Waiting problem={problem} />}
+          {cluster ? <Zones nodes={cluster.nodes} scores={scores} /> : <Loading problem={nodesProblem} />}
         </Card>
         <Card title="Scheduled" aside={<a href="#/schedules">All schedules</a>}>
-          {timed ? <Upcoming schedules={timed.schedules} /> : <Waiting problem={noTimed} />}
+          {scheduleList ? (
+            <UpcomingSchedules schedules={scheduleList.schedules} />
+          ) : (
+            <Loading problem={schedulesProblem} />
+          )}
         </Card>
       </div>
       <Card title="Latest experiments" aside={<a href="#/tasks">All experiments</a>}>
-        {tasks ? (
-          <TaskTable tasks={ended} none={running.length ? "None has ended yet." : <Begin />} />
+        {taskList ? (
+          <TaskTable tasks={ended} emptyMessage={running.length ? "None has ended yet." : <FirstExperimentHint />} />
         ) : (
-          <Waiting problem={noTasks} />
+          <Loading problem={tasksProblem} />
         )}
       </Card>
     </>
   );
 }
 
-/** `away` is why no peer answers now, `scores` the health of each node: a peer tells only its own in its status. */
-function Safe({ status, away, scores }) {
-  const may = useMay("operator");
+/**
+ * Say whether it is safe to start an experiment, and if not, why. `scores` has the health of each node, because a
+ * peer's status covers only its own. `connectionProblem` is set while no peer responds.
+ */
+function SafetySummary({ status, connectionProblem, scores }) {
+  const isOperator = useHasRole("operator");
   const { quorum } = status;
-  const known = Object.entries(scores).filter(([, score]) => score != null);
-  const explained = status.tasksUnfinished > 0; // by the faults of what is under way
-  const sick = known.filter(([name, score]) => score < SICK && name !== status.name && !explained);
-  const unsafe = [
+  const knownScores = Object.entries(scores).filter(([, score]) => score != null);
+  const faultsMayLowerHealth = status.tasksUnfinished > 0;
+  const unhealthyNodes = knownScores.filter(
+    ([name, score]) => score < MIN_HEALTHY_SCORE && name !== status.name && !faultsMayLowerHealth,
+  );
+  const unsafeReasons = [
     ...status.unsafe,
-    ...sick.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),
+    ...unhealthyNodes.map(([name, score]) => `the health of ${name} is ${Math.round(score)} of 100`),
   ];
-  if (away) unsafe.splice(0, Infinity, "the state of the cluster is unknown");
-  const spare = quorum.reachable.length - Math.floor(quorum.voters.length / 2) - 1;
+  if (connectionProblem) unsafeReasons.splice(0, Infinity, "the state of the cluster is unknown");
+  const spareVoters = quorum.reachable.length - Math.floor(quorum.voters.length / 2) - 1;
   return (
-    <section class={`answer ${unsafe.length ? "doubt" : "good"}`}>
+    <section class={`answer ${unsafeReasons.length ? "doubt" : "good"}`}>
       <div class="said">
-        <h1 tabIndex={-1}>{unsafe.length ? sentence(unsafe[0]) : "It is safe to start an experiment"}</h1>
-        <p>{unsafe.length ? "Do not start an experiment now." : "Nothing is under way, and no fault is active."}</p>
+        <h1 tabIndex={-1}>
+          {unsafeReasons.length ? capitalize(unsafeReasons[0]) : "It is safe to start an experiment"}
+        </h1>
+        <p>
+          {unsafeReasons.length ? "Do not start an experiment now." : "Nothing is under way, and no fault is active."}
+        </p>
         <ul>
-          {unsafe.slice(1).map((reason) => (
-            <li key={reason}>{sentence(reason)}</li>
+          {unsafeReasons.slice(1).map((reason) => (
+            <li key={reason}>{capitalize(reason)}</li>
           ))}
         </ul>
       </div>
-      {may && (
-        <a class={`button ${unsafe.length ? "" : "primary"}`} href="#/compose">
+      {isOperator && (
+        <a class={`button ${unsafeReasons.length ? "" : "primary"}`} href="#/compose">
           New experiment
         </a>
       )}
-      <dl hidden={away}>
+      <dl hidden={connectionProblem}>
         <div>
           <dt>Leader</dt>
           <dd>{status.leader || "none"}</dd>
@@ -78,10 +92,10 @@ function Safe({ status, away, scores }) {
         <div>
           <dt>Peers that can fail</dt>
           <dd>
-            {spare < 0
-              ? `none: ${count(-spare, "voter")} missing`
-              : spare
-                ? `${spare} of ${count(quorum.voters.length, "voter")}`
+            {spareVoters < 0
+              ? `none: ${formatCount(-spareVoters, "voter")} missing`
+              : spareVoters
+                ? `${spareVoters} of ${formatCount(quorum.voters.length, "voter")}`
                 : "none"}
           </dd>
         </div>
@@ -90,13 +104,15 @@ function Safe({ status, away, scores }) {
           <dd>
             {quorum.hasQuorum
               ? `${status.nodes.active} of ${status.nodes.total} active`
-              : `${quorum.reachable.length} of ${count(quorum.voters.length, "voter")} reachable`}
+              : `${quorum.reachable.length} of ${formatCount(quorum.voters.length, "voter")} reachable`}
           </dd>
         </div>
         <div>
           <dt>Lowest health</dt>
           <dd>
-            {known.length ? `${Math.round(Math.min(...known.map(([, score]) => score)))} of 100` : "not known yet"}
+            {knownScores.length
+              ? `${Math.round(Math.min(...knownScores.map(([, score]) => score)))} of 100`
+              : "not known yet"}
           </dd>
         </div>
       </dl>
@@ -104,15 +120,15 @@ function Safe({ status, away, scores }) {
   );
 }
 
-function Running({ task }) {
+function RunningTask({ task }) {
   return (
-    <a class={`running card ${task.brokeIn ? "bad" : ""}`} href={path`#/tasks/${task.id}`}>
-      <Outcome task={task} />
+    <a class={`running card ${task.brokeIn ? "bad" : ""}`} href={encodePath`#/tasks/${task.id}`}>
+      <OutcomeBadge task={task} />
       <span class="grow">
         <strong>{task.name}</strong>
         <span class="soft">{task.description}</span>
       </span>
-      <span class="soft">on {count(task.targets.length, "node")}</span>
+      <span class="soft">on {formatCount(task.targets.length, "node")}</span>
       <progress value={task.progress} aria-label={`Progress of ${task.name}`}>
         {Math.round(task.progress * 100)} %
       </progress>
@@ -120,36 +136,39 @@ function Running({ task }) {
   );
 }
 
-const Begin = () => (
+const FirstExperimentHint = () => (
   <>
     None has run yet. <a href="#/compose">Start from a question</a>, or <a href="#/faults">choose a fault</a>.
   </>
 );
 
-const SICK = 60; // of 100; nobody should start an experiment below it
-const DENSE = 30; // more nodes than that are shown with less of each
+// Scores range from 0 to 100. Below this one, it is not safe to start an experiment.
+const MIN_HEALTHY_SCORE = 60;
+// With more nodes than this, each is shown in less detail.
+const COMPACT_LAYOUT_THRESHOLD = 30;
 
-/** The nodes of each zone; with many of them those that need somebody first. */
+/** The nodes, grouped by zone. In a large cluster, those that need attention come first. */
 function Zones({ nodes, scores }) {
-  const { pastMs } = useContext(Reach);
-  const now = (node) => (pastMs ? { ...node, liveRuns: [] } : node); // which end by themselves
-  const found = nodes.map((node) => ({ ...look(now(node), scores[node.name]), name: node.name }));
-  const zones = Map.groupBy(found, (_, place) => nodes[place].labels.zone ?? "");
-  const dense = nodes.length > DENSE;
-  const order = (one, other) =>
-    (dense && URGENT.indexOf(other.tone) - URGENT.indexOf(one.tone)) || byName(one.name, other.name);
+  const { staleSinceMs } = useContext(Connectivity);
+  // If the data is stale, its runs may have ended by now.
+  const withoutStaleRuns = (node) => (staleSinceMs ? { ...node, liveRuns: [] } : node);
+  const tiles = nodes.map((node) => ({ ...describeNode(withoutStaleRuns(node), scores[node.name]), name: node.name }));
+  const zones = Map.groupBy(tiles, (_, index) => nodes[index].labels.zone ?? "");
+  const isCompact = nodes.length > COMPACT_LAYOUT_THRESHOLD;
+  const compareTiles = (a, b) =>
+    (isCompact && TONES_BY_URGENCY.indexOf(b.tone) - TONES_BY_URGENCY.indexOf(a.tone)) || compareNames(a.name, b.name);
   return (
-    <div class={`zones ${dense ? "dense" : ""}`}>
+    <div class={`zones ${isCompact ? "dense" : ""}`}>
       {[...zones]
-        .sort(([one], [other]) => byName(one, other))
+        .sort(([a], [b]) => compareNames(a, b))
         .map(([zone, members]) => (
           <div key={zone}>
             {(zone || zones.size > 1) && <h3>{zone || "no zone"}</h3>}
             <ul>
-              {members.sort(order).map(({ name, tone, told, score }) => (
-                <li key={name} class={`node ${tone}`} title={[name, told].filter(Boolean).join(": ")}>
+              {members.sort(compareTiles).map(({ name, tone, description, score }) => (
+                <li key={name} class={`node ${tone}`} title={[name, description].filter(Boolean).join(": ")}>
                   <span class="name">{name}</span>
-                  <span class="soft">{told}</span>
+                  <span class="soft">{description}</span>
                   <span class="score">{score}</span>
                 </li>
               ))}
@@ -160,32 +179,32 @@ function Zones({ nodes, scores }) {
   );
 }
 
-const URGENT = ["good", "calm", "live", "doubt", "bad"];
+const TONES_BY_URGENCY = ["good", "calm", "live", "doubt", "bad"];
 
-/** How a node is: its tone, what is to be told of it, and its health from 0 to 100. */
-function look(node, score) {
-  const state = node.status !== "active" ? node.status : node.reachable ? "" : "unreachable";
-  const parts = [
-    state,
+/** Return the tone, the description and the rounded health score for the tile of a node. */
+function describeNode(node, score) {
+  const abnormalState = node.status !== "active" ? node.status : node.reachable ? "" : "unreachable";
+  const remarks = [
+    abnormalState,
     node.leader && "leader",
     node.role === "observer" && "observer",
     node.drained && "drained",
     node.liveRuns.length > 0 && "under a fault",
   ];
-  const health = score == null ? "calm" : score < SICK ? "doubt" : "good";
+  const healthTone = score == null ? "calm" : score < MIN_HEALTHY_SCORE ? "doubt" : "good";
   return {
-    tone: state ? "bad" : node.liveRuns.length ? "live" : health,
-    told: parts.filter(Boolean).join(", ") || "idle",
+    tone: abnormalState ? "bad" : node.liveRuns.length ? "live" : healthTone,
+    description: remarks.filter(Boolean).join(", ") || "idle",
     score: score == null ? "" : Math.round(score),
   };
 }
 
-function Upcoming({ schedules }) {
-  const next = schedules
-    .flatMap((one) => one.upcomingMs.slice(0, 1).map((ms) => ({ name: one.name, ms })))
-    .sort((one, other) => one.ms - other.ms)
+function UpcomingSchedules({ schedules }) {
+  const upcoming = schedules
+    .flatMap((schedule) => schedule.upcomingMs.slice(0, 1).map((ms) => ({ name: schedule.name, ms })))
+    .sort((a, b) => a.ms - b.ms)
     .slice(0, 5);
-  if (!next.length)
+  if (!upcoming.length)
     return (
       <p class="none">
         Nothing. An experiment with a <code>schedule</code> runs automatically.
@@ -193,9 +212,9 @@ function Upcoming({ schedules }) {
     );
   return (
     <ul class="upcoming">
-      {next.map(({ name, ms }) => (
+      {upcoming.map(({ name, ms }) => (
         <li key={name + ms}>
-          <strong>{name}</strong> <Moment ms={ms} />
+          <strong>{name}</strong> <RelativeTime ms={ms} />
         </li>
       ))}
     </ul>

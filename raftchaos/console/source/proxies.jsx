@@ -1,53 +1,61 @@
+// The proxies page: the responding peer's proxies with their traffic, and the names of the proxies on other nodes.
 import { useRef, useState } from "preact/hooks";
-import { ask, path, tell } from "./api.js";
-import { useAnswer } from "./live.js";
-import { Action, Card, Table, Title, Waiting } from "./parts.jsx";
-import { useMay } from "./session.js";
-import { few, many } from "./words.js";
+import { encodePath, post, request } from "./api.js";
+import { useQuery } from "./live.js";
+import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
+import { useHasRole } from "./session.js";
+import { formatNames, formatNumber } from "./format.js";
 
-/** The proxies of the peer that answers, with what flows through them, and the names of the others. */
 export function Proxies() {
-  const { data, problem } = useAnswer("/proxies", { seconds: 2 });
-  const { data: all } = useAnswer("/nodes", { seconds: 10 });
-  const admin = useMay("admin");
-  const rates = useRates(data);
-  const rate = ({ name }) => (rates[name] == null ? "…" : many(rates[name]));
-  const others = all?.nodes.filter((node) => node.name !== data?.node && node.proxies.length) ?? [];
-  const drop = (proxy) => (
-    <Action
-      does={() => ask(path`/proxies/${proxy.name}?node=${proxy.node}`, { method: "DELETE" })}
-      sure={{ title: `Stop the proxy ${proxy.name}?`, text: "Its clients lose their connections.", yes: "Stop it" }}
+  const { data, problem } = useQuery("/proxies", { seconds: 2 });
+  const { data: cluster } = useQuery("/nodes", { seconds: 10 });
+  const isAdmin = useHasRole("admin");
+  const rates = useRequestRates(data);
+  const formatRate = ({ name }) => (rates[name] == null ? "…" : formatNumber(rates[name]));
+  const otherNodes = cluster?.nodes.filter((node) => node.name !== data?.node && node.proxies.length) ?? [];
+  const renderStopButton = (proxy) => (
+    <ActionButton
+      perform={() => request(encodePath`/proxies/${proxy.name}?node=${proxy.node}`, { method: "DELETE" })}
+      confirmation={{
+        title: `Stop the proxy ${proxy.name}?`,
+        text: "Its clients lose their connections.",
+        confirmLabel: "Stop it",
+      }}
     >
       Stop…
-    </Action>
+    </ActionButton>
   );
   return (
     <>
-      <Title about="Clients use a proxy in place of the service behind it, so that faults can be put between them.">
+      <PageTitle subtitle="Clients use a proxy in place of the service behind it, so that faults can be put between them.">
         Proxies
-      </Title>
+      </PageTitle>
       <Card title={data ? `On ${data.node}` : "Here"}>
         {data ? (
           <Table
             label={`Proxies on ${data.node}`}
-            keyOf={(proxy) => `${proxy.node} ${proxy.name}`} // a question about one is not about its namesake
+            // The key includes the node, so that an open confirmation cannot carry over to another node's proxy of the
+            // same name.
+            rowKey={(proxy) => `${proxy.node} ${proxy.name}`}
             rows={data.proxies}
-            none="This node has no proxies."
+            emptyMessage="This node has no proxies."
             columns={[
               ["Proxy", (proxy) => proxy.name],
               ["Clients use", (proxy) => <code>{proxy.listen}</code>],
               ["Service", (proxy) => (proxy.upstream ? <code>{proxy.upstream}</code> : "spare")],
-              ["Requests a second", (proxy) => (problem ? "–" : rate(proxy))],
-              ["Open connections", (proxy) => many(proxy.stats?.active)],
+              ["Requests a second", (proxy) => (problem ? "–" : formatRate(proxy))],
+              ["Open connections", (proxy) => formatNumber(proxy.stats?.active)],
               [
                 "Service not reached",
-                (proxy) => (proxy.stats?.upstreamErrors ? many(proxy.stats.upstreamErrors) : "–"),
+                (proxy) => (proxy.stats?.upstreamErrors ? formatNumber(proxy.stats.upstreamErrors) : "–"),
               ],
-              ...(admin ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : drop(proxy))]] : []),
+              ...(isAdmin
+                ? [["Actions", (proxy) => (proxy.partOf ? `part of ${proxy.partOf}` : renderStopButton(proxy))]]
+                : []),
             ]}
           />
         ) : (
-          <Waiting problem={problem} />
+          <Loading problem={problem} />
         )}
         {data?.proxies.flatMap((proxy) =>
           (proxy.problems ?? []).map((problem) => (
@@ -56,20 +64,20 @@ export function Proxies() {
             </p>
           )),
         )}
-        {admin && data && <AddProxy node={data.node} />}
+        {isAdmin && data && <AddProxy node={data.node} />}
       </Card>
       {data?.operations?.length > 0 && (
         <Operations title={`Commands and queries on ${data.node}, since it started`} rows={data.operations} />
       )}
-      {others.length > 0 && (
+      {otherNodes.length > 0 && (
         <Card title={data ? "On other nodes" : "On each node"}>
           <Table
             label="Proxies on other nodes"
-            keyOf={(node) => node.name}
-            rows={others}
+            rowKey={(node) => node.name}
+            rows={otherNodes}
             columns={[
               ["Node", (node) => node.name],
-              ["Proxies", (node) => few(node.proxies, 20)],
+              ["Proxies", (node) => formatNames(node.proxies, 20)],
             ]}
           />
         </Card>
@@ -78,59 +86,59 @@ export function Proxies() {
   );
 }
 
-const milliseconds = (value) => (value == null ? "–" : `${many(value)}\u00a0ms`);
+const formatMilliseconds = (value) => (value == null ? "–" : `${formatNumber(value)}\u00a0ms`);
 
-/** What clients of databases and brokers sent, by name. */
+/** A table of the commands and queries that clients sent to databases and brokers. */
 export function Operations({ title, rows }) {
   return (
     <Card title={title}>
       <Table
         label={title}
-        keyOf={(one) => `${one.proxy} ${one.name}`}
+        rowKey={(operation) => `${operation.proxy} ${operation.name}`}
         rows={rows}
         columns={[
-          ["Name", (one) => <code>{one.name}</code>],
-          ["Proxy", (one) => one.proxy],
-          ["Sent", (one) => many(one.requests)],
-          ["Failed", (one) => (one.failed ? many(one.failed) : "–")],
-          ["p50", (one) => milliseconds(one.p50)],
-          ["p95", (one) => milliseconds(one.p95)],
+          ["Name", (operation) => <code>{operation.name}</code>],
+          ["Proxy", (operation) => operation.proxy],
+          ["Sent", (operation) => formatNumber(operation.requests)],
+          ["Failed", (operation) => (operation.failed ? formatNumber(operation.failed) : "–")],
+          ["p50", (operation) => formatMilliseconds(operation.p50)],
+          ["p95", (operation) => formatMilliseconds(operation.p95)],
         ]}
       />
     </Card>
   );
 }
 
-/** Requests a second of each proxy, from its counters in the last two answers of the same peer. */
-function useRates(data) {
-  const last = useRef(null);
+/** Return the requests per second of each proxy, from its counters in the last two responses of the same peer. */
+function useRequestRates(data) {
+  const previous = useRef(null);
   const rates = useRef({});
-  if (data && last.current?.data !== data) {
+  if (data && previous.current?.data !== data) {
     const now = Date.now();
-    const known = last.current?.data.node === data.node ? last.current.data.proxies : [];
-    const before = Object.fromEntries(known.map((one) => [one.name, one.stats?.requests]));
-    const seconds = (now - last.current?.now) / 1000;
+    const previousProxies = previous.current?.data.node === data.node ? previous.current.data.proxies : [];
+    const previousCounts = Object.fromEntries(previousProxies.map((proxy) => [proxy.name, proxy.stats?.requests]));
+    const seconds = (now - previous.current?.atMs) / 1000;
     rates.current = Object.fromEntries(
       data.proxies
-        .filter((one) => one.stats?.requests >= before[one.name])
-        .map((one) => [one.name, (one.stats.requests - before[one.name]) / seconds]),
+        .filter((proxy) => proxy.stats?.requests >= previousCounts[proxy.name])
+        .map((proxy) => [proxy.name, (proxy.stats.requests - previousCounts[proxy.name]) / seconds]),
     );
-    last.current = { data, now };
+    previous.current = { data, atMs: now };
   }
   return rates.current;
 }
 
 function AddProxy({ node }) {
-  const [wanted, setWanted] = useState({ name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" });
-  const field = (name, words, example) => (
+  const [values, setValues] = useState({ name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" });
+  const renderField = (name, label, example) => (
     <label>
-      {words}
+      {label}
       <input
         name={name}
         required={name !== "cluster"}
         placeholder={example}
-        value={wanted[name]}
-        onInput={(event) => setWanted({ ...wanted, [name]: event.target.value })}
+        value={values[name]}
+        onInput={(event) => setValues({ ...values, [name]: event.target.value })}
       />
     </label>
   );
@@ -138,17 +146,17 @@ function AddProxy({ node }) {
     <details>
       <summary>Add a proxy on {node}</summary>
       <form class="inline" onSubmit={(event) => event.preventDefault()}>
-        {field("name", "Name", "payments")}
-        {field("listen", "Clients use", "127.0.0.1:0")}
-        {field("upstream", "Service", "127.0.0.1:9001")}
-        {field("cluster", "Ports for its cluster, if any", "127.0.0.1:19093-19100")}
-        <Action
+        {renderField("name", "Name", "payments")}
+        {renderField("listen", "Clients use", "127.0.0.1:0")}
+        {renderField("upstream", "Service", "127.0.0.1:9001")}
+        {renderField("cluster", "Ports for its cluster, if any", "127.0.0.1:19093-19100")}
+        <ActionButton
           class="primary"
-          disabled={!(wanted.name && wanted.listen && wanted.upstream)}
-          does={() => tell(path`/proxies?node=${node}`, wanted)}
+          disabled={!(values.name && values.listen && values.upstream)}
+          perform={() => post(encodePath`/proxies?node=${node}`, values)}
         >
           Add
-        </Action>
+        </ActionButton>
       </form>
     </details>
   );

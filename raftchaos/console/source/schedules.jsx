@@ -1,87 +1,97 @@
+// The schedules page: experiments that run automatically, and freezes, during which no experiment may run.
 import { useState } from "preact/hooks";
-import { ask, newId, path, tell } from "./api.js";
-import { useAnswer } from "./live.js";
-import { Action, Card, Moment, State, Table, Title, Waiting } from "./parts.jsx";
-import { useMay } from "./session.js";
-import { dateOf } from "./words.js";
+import { encodePath, newId, post, request } from "./api.js";
+import { useQuery } from "./live.js";
+import { ActionButton, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
+import { useHasRole } from "./session.js";
+import { formatDate } from "./format.js";
 
-/** What runs by itself, and when nothing may. */
 export function Schedules() {
-  const { data, problem } = useAnswer("/schedules");
-  const may = useMay("operator");
-  const last = ({ firings }) => {
-    const one = firings.at(-1);
-    if (!one) return "–";
-    return one.task ? (
-      <a href={path`#/tasks/${one.task}`}>
-        <Moment ms={one.atMs} />
+  const { data, problem } = useQuery("/schedules");
+  const isOperator = useHasRole("operator");
+  const renderLastFiring = ({ firings }) => {
+    const firing = firings.at(-1);
+    if (!firing) return "–";
+    return firing.task ? (
+      <a href={encodePath`#/tasks/${firing.task}`}>
+        <RelativeTime ms={firing.atMs} />
       </a>
     ) : (
       <>
-        <Moment ms={one.atMs} />: {one.reason}
+        <RelativeTime ms={firing.atMs} />: {firing.reason}
       </>
     );
   };
-  const now = (one) => async () => {
-    const { id } = await tell(path`/schedules/${one.name}/trigger`, { id: newId(one.name.slice(0, 60)) });
-    location.hash = path`#/tasks/${id}`;
+  const triggerHandler = (schedule) => async () => {
+    const { id } = await post(encodePath`/schedules/${schedule.name}/trigger`, {
+      id: newId(schedule.name.slice(0, 60)),
+    });
+    location.hash = encodePath`#/tasks/${id}`;
   };
-  const deeds = (one) => (
+  const renderActions = (schedule) => (
     <span class="actions">
-      <Action does={now(one)}>Run now</Action>
-      {one.suspended ? (
-        <Action does={() => tell(path`/schedules/${one.name}/resume`)}>Continue</Action>
+      <ActionButton perform={triggerHandler(schedule)}>Run now</ActionButton>
+      {schedule.suspended ? (
+        <ActionButton perform={() => post(encodePath`/schedules/${schedule.name}/resume`)}>Continue</ActionButton>
       ) : (
-        <Action does={() => tell(path`/schedules/${one.name}/suspend`)}>Suspend</Action>
+        <ActionButton perform={() => post(encodePath`/schedules/${schedule.name}/suspend`)}>Suspend</ActionButton>
       )}
-      <Action
-        does={() => ask(path`/schedules/${one.name}`, { method: "DELETE" })}
-        sure={{
-          title: `Forget the schedule ${one.name}?`,
+      <ActionButton
+        perform={() => request(encodePath`/schedules/${schedule.name}`, { method: "DELETE" })}
+        confirmation={{
+          title: `Forget the schedule ${schedule.name}?`,
           text: "Tasks that it has already started are not affected.",
-          yes: "Forget it",
+          confirmLabel: "Forget it",
         }}
       >
         Forget…
-      </Action>
+      </ActionButton>
     </span>
   );
   return (
     <>
-      <Title about="Experiments that run automatically.">Schedules</Title>
+      <PageTitle subtitle="Experiments that run automatically.">Schedules</PageTitle>
       <Card>
         {data ? (
           <Table
             label="Schedules"
-            keyOf={(one) => one.name}
+            rowKey={(schedule) => schedule.name}
             rows={data.schedules}
-            none={
+            emptyMessage={
               <>
                 No schedules. To add one, write <code class="short">schedule: "0 2 * * *"</code> in the spec of an
                 experiment.
               </>
             }
             columns={[
-              ["Schedule", (one) => one.name],
+              ["Schedule", (schedule) => schedule.name],
               [
                 "When",
-                (one) => (
+                (schedule) => (
                   <>
-                    <code>{one.when}</code> <span class="soft">{one.timeZone}</span>
+                    <code>{schedule.when}</code> <span class="soft">{schedule.timeZone}</span>
                   </>
                 ),
               ],
               [
                 "Next",
-                (one) => (one.suspended ? <State of="paused">suspended</State> : <Moment ms={one.upcomingMs[0]} />),
+                (schedule) =>
+                  schedule.suspended ? (
+                    <StateBadge state="paused">suspended</StateBadge>
+                  ) : (
+                    <RelativeTime ms={schedule.upcomingMs[0]} />
+                  ),
               ],
-              ["Last", last],
-              ["Question", (one) => (one.description ? <span class="soft">{one.description}</span> : "–")],
-              ...(may ? [["Actions", deeds]] : []),
+              ["Last", renderLastFiring],
+              [
+                "Question",
+                (schedule) => (schedule.description ? <span class="soft">{schedule.description}</span> : "–"),
+              ],
+              ...(isOperator ? [["Actions", renderActions]] : []),
             ]}
           />
         ) : (
-          <Waiting problem={problem} />
+          <Loading problem={problem} />
         )}
       </Card>
       <Freezes />
@@ -90,62 +100,64 @@ export function Schedules() {
 }
 
 function Freezes() {
-  const { data, problem } = useAnswer("/freezes");
-  const may = useMay("operator");
-  const drop = (one) => <Action does={() => ask(path`/freezes/${one.id}`, { method: "DELETE" })}>End it</Action>;
+  const { data, problem } = useQuery("/freezes");
+  const isOperator = useHasRole("operator");
+  const renderEndButton = (freeze) => (
+    <ActionButton perform={() => request(encodePath`/freezes/${freeze.id}`, { method: "DELETE" })}>End it</ActionButton>
+  );
   return (
     <Card title="Freezes: times without experiments">
       {data ? (
         <Table
           label="Freezes"
-          keyOf={(one) => one.id}
+          rowKey={(freeze) => freeze.id}
           rows={data.freezes}
-          none="No freezes."
+          emptyMessage="No freezes."
           columns={[
-            ["From", (one) => dateOf(one.fromMs)],
-            ["Until", (one) => dateOf(one.toMs)],
-            ["Why", (one) => one.reason || "–"],
-            ...(may ? [["Actions", drop]] : []),
+            ["From", (freeze) => formatDate(freeze.fromMs)],
+            ["Until", (freeze) => formatDate(freeze.toMs)],
+            ["Why", (freeze) => freeze.reason || "–"],
+            ...(isOperator ? [["Actions", renderEndButton]] : []),
           ]}
         />
       ) : (
-        <Waiting problem={problem} />
+        <Loading problem={problem} />
       )}
-      {may && <AddFreeze />}
+      {isOperator && <AddFreeze />}
     </Card>
   );
 }
 
 function AddFreeze() {
-  const [wanted, setWanted] = useState({ from: "", to: "", reason: "" });
-  const field = (name, words, type) => (
+  const [values, setValues] = useState({ from: "", to: "", reason: "" });
+  const renderField = (name, label, type) => (
     <label>
-      {words}
+      {label}
       <input
         type={type}
         name={name}
-        value={wanted[name]}
-        onInput={(event) => setWanted({ ...wanted, [name]: event.target.value })}
+        value={values[name]}
+        onInput={(event) => setValues({ ...values, [name]: event.target.value })}
       />
     </label>
   );
-  const freeze = () =>
-    tell("/freezes", {
-      fromMs: Date.parse(wanted.from),
-      toMs: Date.parse(wanted.to),
-      reason: wanted.reason,
+  const addFreeze = () =>
+    post("/freezes", {
+      fromMs: Date.parse(values.from),
+      toMs: Date.parse(values.to),
+      reason: values.reason,
       id: newId("freeze"),
     });
   return (
     <details>
       <summary>Add a freeze</summary>
       <form class="inline" onSubmit={(event) => event.preventDefault()}>
-        {field("from", "From", "datetime-local")}
-        {field("to", "Until", "datetime-local")}
-        {field("reason", "Why", "text")}
-        <Action class="primary" disabled={!wanted.from || !wanted.to} does={freeze}>
+        {renderField("from", "From", "datetime-local")}
+        {renderField("to", "Until", "datetime-local")}
+        {renderField("reason", "Why", "text")}
+        <ActionButton class="primary" disabled={!values.from || !values.to} perform={addFreeze}>
           Keep it free
-        </Action>
+        </ActionButton>
       </form>
     </details>
   );

@@ -1,44 +1,48 @@
+// Stores the user's credential, shares it between tabs, and checks the user's role.
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 
-const PLACE = "raftchaos-session";
-const kept = () => sessionStorage.getItem(PLACE) ?? "";
+const STORAGE_KEY = "raftchaos-session";
+const loadCredential = () => sessionStorage.getItem(STORAGE_KEY) ?? "";
 
-/** Who asks from now on: an API token, or what `raftchaos console` has given for its link. */
-export const keep = (secret) => sessionStorage.setItem(PLACE, secret.replace(/@.*|[^!-~]/g, ""));
+/** Store the credential for later requests: an API token, or the session secret from `raftchaos console`. */
+export const saveCredential = (secret) => sessionStorage.setItem(STORAGE_KEY, secret.replace(/@.*|[^!-~]/g, ""));
 
-// It is kept for the origin of this page, which includes its port: browsers would send a cookie to every port of the host.
-// What tabs tell each other stays within the origin, too.
-const tabs = new BroadcastChannel(PLACE);
-let signedIn = () => {};
-tabs.onmessage = ({ data: { asks, secret } }) => {
-  if (asks && kept()) tabs.postMessage({ secret: kept() });
-  else if (secret === "") keep("");
-  else if (secret && !kept()) {
-    keep(secret);
-    signedIn();
+// The credential is not a cookie, because browsers send cookies to every port of a host. Both sessionStorage and this
+// channel are limited to the page's origin, which includes the port. An empty secret means that the user has signed
+// out.
+const tabChannel = new BroadcastChannel(STORAGE_KEY);
+let signedInListener = () => {};
+tabChannel.onmessage = ({ data: { asks: isRequest, secret } }) => {
+  if (isRequest && loadCredential()) tabChannel.postMessage({ secret: loadCredential() });
+  else if (secret === "") saveCredential("");
+  else if (secret && !loadCredential()) {
+    saveCredential(secret);
+    signedInListener();
   }
 };
 
-/** Ask the other tabs who has signed in, for a link that was opened in a new one; `listener` is called if one knows. */
-export function askTabs(listener) {
-  signedIn = listener;
-  if (!kept()) tabs.postMessage({ asks: true });
+/**
+ * Ask the other tabs for the credential, which a newly opened tab lacks. `listener` is called if one of them has it.
+ */
+export function requestCredentialFromTabs(listener) {
+  signedInListener = listener;
+  if (!loadCredential()) tabChannel.postMessage({ asks: true });
 }
 
-/** Nobody has signed in any more, in no tab. */
-export function forget() {
-  keep("");
-  tabs.postMessage({ secret: "" });
+/** Sign out in all tabs. */
+export function clearCredential() {
+  saveCredential("");
+  tabChannel.postMessage({ secret: "" });
 }
 
-/** The header that says who asks. */
-export const caller = () => (kept() ? { Authorization: `Bearer ${kept()}` } : {});
+/** Return the headers that authenticate a request. */
+export const authHeaders = () => (loadCredential() ? { Authorization: `Bearer ${loadCredential()}` } : {});
 
 const ROLES = ["viewer", "operator", "admin"];
 
-/** Who is signed in. */
+/** The user who is signed in, with a `name` and a `role`. */
 export const Session = createContext(null);
 
-/** Whether who is signed in has this role, or a higher one. */
-export const useMay = (role) => ROLES.indexOf(useContext(Session).role) >= ROLES.indexOf(role);
+/** Return whether the user has this role or a higher one. */
+export const useHasRole = (role) => ROLES.indexOf(useContext(Session).role) >= ROLES.indexOf(role);

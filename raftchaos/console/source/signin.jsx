@@ -1,34 +1,43 @@
+// The sign-in page, which is also shown while no peer responds to confirm the session.
 import { useState } from "preact/hooks";
-import { Problem, ask } from "./api.js";
-import { Trouble } from "./parts.jsx";
-import { keep } from "./session.js";
-import { sentence } from "./words.js";
+import { ApiError, request } from "./api.js";
+import { ProblemAlert } from "./components.jsx";
+import { saveCredential } from "./session.js";
+import { capitalize } from "./format.js";
 
 const NOT_ACCEPTED = { detail: "token not accepted: unknown, expired or revoked" };
 
-/** The page for somebody whom the cluster does not know, or while no peer can tell; `problem` says why. */
-export function SignIn({ onDone, problem }) {
+/** `problem` is the reason why there is no session. `onSignedIn` receives the new session. */
+export function SignIn({ onSignedIn, problem }) {
   const [token, setToken] = useState("");
-  const [refused, setRefused] = useState(null);
-  const tokens = location.protocol === "https:" && problem.status === 401; // `raftchaos console` takes its links only
-  const away = !problem.status || problem.status >= 500; // the page asks again by itself
-  const first = tokens && problem.code; // nobody has signed in yet, as the form says itself
+  const [tokenProblem, setTokenProblem] = useState(null);
+  // `raftchaos console` serves plain HTTP and accepts only its own sign-in links.
+  const acceptsTokens = location.protocol === "https:" && problem.status === 401;
+  // The console retries automatically in this case.
+  const isUnreachable = !problem.status || problem.status >= 500;
+  // The user has simply not signed in yet, which needs no message.
+  const formIsSelfExplanatory = acceptsTokens && problem.code;
   const submit = (event) => {
     event.preventDefault();
-    setRefused(null);
-    keep(token);
-    ask("/session").then(onDone, (why) => setRefused(why.status === 401 ? new Problem(401, NOT_ACCEPTED) : why));
+    setTokenProblem(null);
+    saveCredential(token);
+    request("/session").then(onSignedIn, (error) =>
+      setTokenProblem(error.status === 401 ? new ApiError(401, NOT_ACCEPTED) : error),
+    );
   };
   return (
     <main class="signin">
       <img src="/console/icon.svg" alt="" width="44" height="44" />
-      <h1>{away ? "No peer responds" : "Sign in to raftchaos"}</h1>
-      {problem.code === "left" && !refused ? (
-        <p>{sentence(problem.message)}.</p>
+      <h1>{isUnreachable ? "No peer responds" : "Sign in to raftchaos"}</h1>
+      {problem.code === "left" && !tokenProblem ? (
+        <p>{capitalize(problem.message)}.</p>
       ) : (
-        <Trouble problem={refused ?? (first || !problem.status ? null : problem)} as={refused ? "trouble" : "notice"} />
+        <ProblemAlert
+          problem={tokenProblem ?? (formIsSelfExplanatory || !problem.status ? null : problem)}
+          variant={tokenProblem ? "trouble" : "notice"}
+        />
       )}
-      {tokens && (
+      {acceptsTokens && (
         <form onSubmit={submit}>
           <input type="text" name="username" autocomplete="username" value="raftchaos" hidden readOnly />
           <label>
@@ -46,7 +55,7 @@ export function SignIn({ onDone, problem }) {
         </form>
       )}
       <p class="soft">
-        {away ? (
+        {isUnreachable ? (
           <>
             On a machine of the cluster, <code>raftchaos peer</code> starts one. This page continues by itself then.
           </>
@@ -56,7 +65,7 @@ export function SignIn({ onDone, problem }) {
           </>
         )}
       </p>
-      {tokens && (
+      {acceptsTokens && (
         <p class="soft">
           For any other machine, <code>raftchaos token create NAME --role operator</code> prints a token.
         </p>

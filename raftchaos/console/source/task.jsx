@@ -1,97 +1,123 @@
+// The page of one task: its live progress while it runs, and its results afterwards.
 import { useContext, useEffect, useRef } from "preact/hooks";
-import { go, path, tell } from "./api.js";
-import { PEER, Reach, useAnswer } from "./live.js";
-import { Action, Card, Moment, Outcome, State, Table, Title, Waiting } from "./parts.jsx";
+import { encodePath, openApiPage, post } from "./api.js";
+import { Connectivity, PEER, useQuery } from "./live.js";
+import {
+  ActionButton,
+  Card,
+  Loading,
+  OutcomeBadge,
+  PageTitle,
+  RelativeTime,
+  StateBadge,
+  Table,
+} from "./components.jsx";
 import { Operations } from "./proxies.jsx";
-import { Search } from "./search.jsx";
-import { useMay } from "./session.js";
+import { Exploration } from "./exploration.jsx";
+import { useHasRole } from "./session.js";
 import { Timeline } from "./timeline.jsx";
-import { byName, count, few, hasEnded, many, settings, span, spaced, sentence, timeOf, toneOf } from "./words.js";
+import {
+  camelCaseToWords,
+  capitalize,
+  compareNames,
+  formatCount,
+  formatDuration,
+  formatNames,
+  formatNumber,
+  formatParameters,
+  formatTime,
+  hasEnded,
+  toneOf,
+} from "./format.js";
 
-const MOVING = ["running", "paused", "reverting", "recovering", "pending", "awaitingApproval"];
+const CONTROLLABLE_STATUSES = ["running", "paused", "reverting", "recovering", "pending", "awaitingApproval"];
 
-/** One experiment: live while it runs, and what came of it. */
 export function Task({ name: id }) {
-  const { data: task, problem } = useAnswer(path`/tasks/${id}`, { seconds: 5 });
+  const { data: task, problem } = useQuery(encodePath`/tasks/${id}`, { seconds: 5 });
   const ended = task && hasEnded(task);
-  // a running one is asked for often; once it has ended, the question is another one, and is asked once
-  const question = task?.startedMs || ended ? path`/tasks/${id}/report` + (ended ? "" : "?soFar=true") : "";
-  const { data: newest, problem: unseen } = useAnswer(question, { seconds: ended ? Infinity : 2, events: false });
-  const last = useRef(null); // it stays on the page until the one of the end is there
-  if (newest) last.current = newest;
-  const seen = last.current;
-  const state = task && (task.brokeIn ? "failed" : (task.verdict ?? spaced(task.status)));
+  // The interim report of a running task is polled. The final report has a different path and is fetched once.
+  const reportPath = task?.startedMs || ended ? encodePath`/tasks/${id}/report` + (ended ? "" : "?soFar=true") : "";
+  const { data: fetchedReport, problem: reportProblem } = useQuery(reportPath, {
+    seconds: ended ? Infinity : 2,
+    events: false,
+  });
+  // The interim report stays on the page until the final one has arrived.
+  const lastReport = useRef(null);
+  if (fetchedReport) lastReport.current = fetchedReport;
+  const report = lastReport.current;
+  const state = task && (task.brokeIn ? "failed" : (task.verdict ?? camelCaseToWords(task.status)));
   useEffect(() => void (state && (document.title = `${state}: ${task.name} · raftchaos`)), [state]);
-  const whole = seen?.task.endedMs ? seen.task : task; // the cluster forgets the runs of long ones
+  // The cluster discards the runs of long tasks, but the final report keeps them.
+  const taskWithRuns = report?.task.endedMs ? report.task : task;
   if (!task)
     return (
       <>
-        <Title>Experiment</Title>
-        <Waiting problem={problem} />
+        <PageTitle>Experiment</PageTitle>
+        <Loading problem={problem} />
       </>
     );
   return (
     <>
-      <Title about={task.description} actions={<Actions task={task} />}>
+      <PageTitle subtitle={task.description} actions={<TaskActions task={task} />}>
         {task.name}
-      </Title>
-      <Verdict task={task} seen={seen} />
-      {seen?.search && <Search task={seen.task} search={seen.search} />}
+      </PageTitle>
+      <Verdict task={task} report={report} />
+      {report?.search && <Exploration task={report.task} search={report.search} />}
       <Card title="What happened when" class="timeline">
-        {seen ? (
-          <Timeline task={whole} seen={seen} />
-        ) : question ? (
-          <Waiting problem={unseen} />
+        {report ? (
+          <Timeline task={taskWithRuns} report={report} />
+        ) : reportPath ? (
+          <Loading problem={reportProblem} />
         ) : (
           <p class="none">No fault has begun yet.</p>
         )}
       </Card>
-      {seen?.probes.length > 0 && <Probes probes={seen.probes} ended={ended} />}
-      {seen?.operations?.faults && (
-        <Operations title="Commands and queries under faults" rows={seen.operations.faults} />
+      {report?.probes.length > 0 && <Probes probes={report.probes} ended={ended} />}
+      {report?.operations?.faults && (
+        <Operations title="Commands and queries under faults" rows={report.operations.faults} />
       )}
-      <Touched task={whole} />
-      <Facts task={task} />
+      <AffectedTargets task={taskWithRuns} />
+      <TaskDetails task={task} />
     </>
   );
 }
 
-function Actions({ task }) {
-  const may = useMay("operator");
-  const does = (deed, body) => () => tell(path`/tasks/${task.id}/` + deed, body);
-  const again = async () => {
-    const { id } = await tell(path`/tasks/${task.id}/rerun`);
-    location.hash = path`#/tasks/${id}`;
+function TaskActions({ task }) {
+  const isOperator = useHasRole("operator");
+  const commandHandler = (command, body) => () => post(encodePath`/tasks/${task.id}/` + command, body);
+  const rerun = async () => {
+    const { id } = await post(encodePath`/tasks/${task.id}/rerun`);
+    location.hash = encodePath`#/tasks/${id}`;
   };
   if (hasEnded(task)) {
     return (
       <>
-        {may && <Action does={again}>Run again</Action>}
-        <Action class="primary" needs={PEER} does={() => go(path`/tasks/${task.id}/page`)}>
+        {isOperator && <ActionButton perform={rerun}>Run again</ActionButton>}
+        <ActionButton class="primary" needs={PEER} perform={() => openApiPage(encodePath`/tasks/${task.id}/page`)}>
           Report
-        </Action>
+        </ActionButton>
       </>
     );
   }
-  if (!may || !MOVING.includes(task.status)) return null;
+  if (!isOperator || !CONTROLLABLE_STATUSES.includes(task.status)) return null;
   return (
     <>
       {task.status === "awaitingApproval" && (
-        <Action class="primary" does={does("approve")}>
+        <ActionButton class="primary" perform={commandHandler("approve")}>
           Approve
-        </Action>
+        </ActionButton>
       )}
       {["running", "paused"].includes(task.status) && (
-        <Action does={does(task.status === "paused" ? "resume" : "pause")}>
+        <ActionButton perform={commandHandler(task.status === "paused" ? "resume" : "pause")}>
           {task.status === "paused" ? "Continue" : "Pause"}
-        </Action>
+        </ActionButton>
       )}
-      <Action does={does("cancel", { reason: "in the console" })}>Stop</Action>
+      <ActionButton perform={commandHandler("cancel", { reason: "in the console" })}>Stop</ActionButton>
     </>
   );
 }
 
-const UNDER_WAY = {
+const STATUS_EXPLANATIONS = {
   awaitingApproval: "It waits until another operator approves it.",
   pending: "It is waiting to start: its service has to be healthy first.",
   paused: "Its faults are reverted until someone continues it.",
@@ -99,43 +125,48 @@ const UNDER_WAY = {
   recovering: "All faults are reverted. Waiting for the service to recover.",
 };
 
-/** Which step has active faults, or is next. */
-function at({ steps }) {
-  const active = steps.filter((step) => step.runs.some((run) => run.status === "active"));
-  const next = steps.find((step) => ["running", "pending"].includes(step.status));
-  const named = ({ index, name }) => `${index + 1} of ${steps.length}: ${name}`;
-  return active.length ? `Step ${active.map(named).join(", ")}` : next ? `Next is step ${named(next)}` : "";
+/** Describe the steps that have active faults, or else the next step. */
+function describeCurrentStep({ steps }) {
+  const activeSteps = steps.filter((step) => step.runs.some((run) => run.status === "active"));
+  const nextStep = steps.find((step) => ["running", "pending"].includes(step.status));
+  const stepLabel = ({ index, name }) => `${index + 1} of ${steps.length}: ${name}`;
+  return activeSteps.length
+    ? `Step ${activeSteps.map(stepLabel).join(", ")}`
+    : nextStep
+      ? `Next is step ${stepLabel(nextStep)}`
+      : "";
 }
 
-/** In one look: what came of it, or how far it is, and what clients suffer. */
-function Verdict({ task, seen }) {
-  const { pastMs } = useContext(Reach);
+/** The summary at the top of the page: the outcome or the progress of the task, and its impact on clients. */
+function Verdict({ task, report }) {
+  const { staleSinceMs } = useContext(Connectivity);
   const { brokeIn, verdict } = task;
   const ended = hasEnded(task);
-  const live = UNDER_WAY[task.status] ?? (seen?.search?.progress ? sentence(seen.search.progress) : at(task));
-  const why = seen?.sentence && `${sentence(seen.sentence)}.`;
-  const known = pastMs > 0 && !ended ? `As of ${timeOf(pastMs)}: ` : "";
-  const head = brokeIn
-    ? `The service did not survive “${task.steps[brokeIn.step]?.name ?? "a step"}”`
-    : ended
-      ? why
-      : live;
+  const progressText =
+    STATUS_EXPLANATIONS[task.status] ??
+    (report?.search?.progress ? capitalize(report.search.progress) : describeCurrentStep(task));
+  const conclusion = report?.sentence && `${capitalize(report.sentence)}.`;
+  const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
+  let headline;
+  if (brokeIn) headline = `The service did not survive “${task.steps[brokeIn.step]?.name ?? "a step"}”`;
+  else if (ended) headline = conclusion;
+  else headline = progressText;
   return (
     <div class={`verdict ${brokeIn ? "bad" : toneOf(verdict ?? task.status)}`}>
       <p role="status">
-        <Outcome task={task} />{" "}
+        <OutcomeBadge task={task} />{" "}
         <strong>
-          {!brokeIn && known}
-          {head}
+          {!brokeIn && stalePrefix}
+          {headline}
         </strong>
       </p>
-      {brokeIn && (why || !ended) && (
+      {brokeIn && (conclusion || !ended) && (
         <p>
-          {known}
-          {!ended && live} {why}
+          {stalePrefix}
+          {!ended && progressText} {conclusion}
         </p>
       )}
-      {seen && <Suffered task={task} seen={seen} />}
+      {report && <Impact task={task} report={report} />}
       {!ended && (
         <progress value={task.progress} aria-label="Progress">
           {Math.round(task.progress * 100)} %
@@ -145,43 +176,47 @@ function Verdict({ task, seen }) {
   );
 }
 
-/** What faults, clients and probes do, now or while the faults were active. */
-function Suffered({ task: { brokeIn, steps }, seen: { traffic, probes } }) {
-  const { reach, alone } = useContext(Reach);
-  const { now, faults } = traffic.phases;
-  const clients = now ?? faults;
-  const states = Map.groupBy(probes, stateNow);
-  const named = (state) => few(states.get(state).map((probe) => probe.name));
-  const then = reach ? "now" : "then";
-  const active = steps.flatMap((step) => step.runs.filter((run) => run.status === "active").map((run) => run.node));
+/**
+ * The state of faults, clients and probes: the current one, or for an ended task the one while the faults were active.
+ */
+function Impact({ task: { brokeIn, steps }, report: { traffic, probes } }) {
+  const { reach, lacksQuorum } = useContext(Connectivity);
+  const { now: currentTraffic, faults: trafficUnderFaults } = traffic.phases;
+  const clientTraffic = currentTraffic ?? trafficUnderFaults;
+  const probesByState = Map.groupBy(probes, latestState);
+  const probeNamesIn = (state) => formatNames(probesByState.get(state).map((probe) => probe.name));
+  const timeLabel = reach ? "now" : "then";
+  const nodesWithFaults = steps.flatMap((step) =>
+    step.runs.filter((run) => run.status === "active").map((run) => run.node),
+  );
   const facts = {
-    "Broke after": brokeIn?.afterMs > 0 && span(brokeIn.afterMs / 1000),
+    "Broke after": brokeIn?.afterMs > 0 && formatDuration(brokeIn.afterMs / 1000),
     Faults:
-      now &&
-      (!active.length
+      currentTraffic &&
+      (!nodesWithFaults.length
         ? "none is active"
-        : alone
+        : lacksQuorum
           ? "end by themselves"
-          : `active at ${few([...new Set(active)].sort(byName))}`),
-    [now ? `Clients ${then}` : "Clients under faults"]:
-      clients?.requests > 0 &&
-      `${many((100 * clients.failed) / clients.requests)} % of ${many(clients.requests)} requests failed`,
-    [now ? `Service ${then}` : "Service at the end"]:
+          : `active at ${formatNames([...new Set(nodesWithFaults)].sort(compareNames))}`),
+    [currentTraffic ? `Clients ${timeLabel}` : "Clients under faults"]:
+      clientTraffic?.requests > 0 &&
+      `${formatNumber((100 * clientTraffic.failed) / clientTraffic.requests)} % of ${formatNumber(clientTraffic.requests)} requests failed`,
+    [currentTraffic ? `Service ${timeLabel}` : "Service at the end"]:
       probes.length > 0 &&
-      (states.has("bad")
-        ? `not as expected: ${named("bad")}`
-        : states.has("unknown")
-          ? `unknown: ${named("unknown")}`
+      (probesByState.has("bad")
+        ? `not as expected: ${probeNamesIn("bad")}`
+        : probesByState.has("unknown")
+          ? `unknown: ${probeNamesIn("unknown")}`
           : "as expected"),
   };
   return (
     <dl>
       {Object.entries(facts).map(
-        ([name, told]) =>
-          told && (
+        ([name, text]) =>
+          text && (
             <div key={name}>
               <dt>{name}</dt>
-              <dd>{told}</dd>
+              <dd>{text}</dd>
             </div>
           ),
       )}
@@ -189,59 +224,65 @@ function Suffered({ task: { brokeIn, steps }, seen: { traffic, probes } }) {
   );
 }
 
-const stateNow = (probe) => probe.states.findLast((one) => one) ?? "unknown";
-const answers = ({ type, asked, bad }) =>
-  asked
-    ? `${count(asked, type === "traffic" ? "request" : "answer")}, ${bad ? many(bad) : "none"} wrong`
+const latestState = (probe) => probe.states.findLast((state) => state) ?? "unknown";
+const describeProbeTotals = ({ type, asked: requestCount, bad: failedCount }) =>
+  requestCount
+    ? `${formatCount(requestCount, type === "traffic" ? "request" : "answer")}, ${failedCount ? formatNumber(failedCount) : "none"} wrong`
     : "nothing is known";
 
 const Probes = ({ probes, ended }) => (
   <Card title="The steady state">
     <Table
       label="Probes of the steady state"
-      keyOf={(probe) => probe.name}
+      rowKey={(probe) => probe.name}
       rows={probes}
       columns={[
         ["Probe", (probe) => probe.name],
-        [ended ? "At the end" : "Latest result", (probe) => <State of={stateNow(probe)} />],
-        ["In all", answers],
-        ["Could not be checked", (probe) => (probe.unknown ? many(probe.unknown) : "–")],
+        [ended ? "At the end" : "Latest result", (probe) => <StateBadge state={latestState(probe)} />],
+        ["In all", describeProbeTotals],
+        ["Could not be checked", (probe) => (probe.unknown ? formatNumber(probe.unknown) : "–")],
         ["First problem", (probe) => probe.told[0]?.text ?? "–"],
       ]}
     />
   </Card>
 );
 
-/** What each step has touched, in the units of its faults; node by node where somebody looks closer. */
-const Touched = ({ task }) => (
+/** A table of what each step affected, in the units of its faults. Each row expands to show the individual nodes. */
+const AffectedTargets = ({ task }) => (
   <Card title="What was affected">
     <Table
       label="Faults by step"
-      keyOf={(step) => step.index}
+      rowKey={(step) => step.index}
       rows={task.steps.filter((step) => step.runs.length)}
-      none={hasEnded(task) ? "Nothing." : "Nothing yet."}
+      emptyMessage={hasEnded(task) ? "Nothing." : "Nothing yet."}
       columns={[
         ["Step", (step) => step.name],
-        ["Fault", (step) => step.faults.map((one) => <span title={settings(one.parameters)}>{one.type} </span>)],
-        ["State", (step) => <State of={step.status} />],
-        ["Affected", (step) => step.effects?.map(touched).join(", ") || "–"],
+        [
+          "Fault",
+          (step) => step.faults.map((fault) => <span title={formatParameters(fault.parameters)}>{fault.type} </span>),
+        ],
+        ["State", (step) => <StateBadge state={step.status} />],
+        ["Affected", (step) => step.effects?.map(describeEffect).join(", ") || "–"],
         ["Where", (step) => <Runs runs={step.runs} />],
       ]}
     />
   </Card>
 );
 
-const touched = (effect) =>
-  many(effect.touched ?? 0) + (effect.away_ms ? ` (away for ${span(effect.away_ms / 1000)})` : "");
+const describeEffect = (effect) =>
+  formatNumber(effect.touched ?? 0) + (effect.away_ms ? ` (away for ${formatDuration(effect.away_ms / 1000)})` : "");
 
 const Runs = ({ runs }) => (
   <details>
-    <summary>{count(new Set(runs.map((run) => run.node)).size, "node")}</summary>
+    <summary>{formatCount(new Set(runs.map((run) => run.node)).size, "node")}</summary>
     <ul>
       {runs.map((run) => (
         <li key={run.id}>
-          <strong>{run.node}</strong> <State of={run.status} />{" "}
-          {[run.effects.map(touched).join(", ") && `affected ${run.effects.map(touched).join(", ")}`, run.why]
+          <strong>{run.node}</strong> <StateBadge state={run.status} />{" "}
+          {[
+            run.effects.map(describeEffect).join(", ") && `affected ${run.effects.map(describeEffect).join(", ")}`,
+            run.why,
+          ]
             .filter(Boolean)
             .join("; ")}
         </li>
@@ -250,7 +291,7 @@ const Runs = ({ runs }) => (
   </details>
 );
 
-const Facts = ({ task }) => (
+const TaskDetails = ({ task }) => (
   <dl class="facts">
     <div>
       <dt>Task</dt>
@@ -259,19 +300,20 @@ const Facts = ({ task }) => (
     <div>
       <dt>Submitted</dt>
       <dd>
-        <Moment ms={task.submittedMs} />
+        <RelativeTime ms={task.submittedMs} />
       </dd>
     </div>
     <div>
       <dt>Nodes</dt>
       <dd>
-        {few(task.targets, 6)} ({spaced(task.mode)})
+        {formatNames(task.targets, 6)} ({camelCaseToWords(task.mode)})
       </dd>
     </div>
     <div>
       <dt>Steps</dt>
       <dd>
-        {count(task.stepCount, "step")}, {span(task.steps.reduce((sum, one) => sum + one.durationSeconds, 0))} of faults
+        {formatCount(task.stepCount, "step")},{" "}
+        {formatDuration(task.steps.reduce((sum, step) => sum + step.durationSeconds, 0))} of faults
       </dd>
     </div>
     {task.approvedBy && (

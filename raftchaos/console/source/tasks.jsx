@@ -1,22 +1,24 @@
+// The experiments page: a paginated list of tasks, with the running ones first and then the newest.
 import { useState } from "preact/hooks";
-import { path } from "./api.js";
-import { useAnswer } from "./live.js";
-import { Card, Moment, Outcome, Table, Title, Waiting } from "./parts.jsx";
-import { useMay } from "./session.js";
-import { count, hasEnded, span } from "./words.js";
+import { encodePath } from "./api.js";
+import { useQuery } from "./live.js";
+import { Card, Loading, OutcomeBadge, PageTitle, RelativeTime, Table } from "./components.jsx";
+import { useHasRole } from "./session.js";
+import { formatCount, formatDuration, hasEnded } from "./format.js";
 
-const PAGE = 50;
-const LARGEST = 200; // the API gives so many at once
+const FIRST_PAGE_SIZE = 50;
+// This is the most that the API returns at once.
+const MAX_PAGE_SIZE = 200;
 
-/** All experiments that the cluster remembers: what runs, then the newest. */
 export function Tasks() {
-  const [pages, setPages] = useState([""]); // the id after which each page begins
-  const may = useMay("operator");
+  // Each cursor is the ID of the task after which a page starts.
+  const [cursors, setCursors] = useState([""]);
+  const isOperator = useHasRole("operator");
   return (
     <>
-      <Title
+      <PageTitle
         actions={
-          may && (
+          isOperator && (
             <a class="button primary" href="#/compose">
               New experiment
             </a>
@@ -24,26 +26,32 @@ export function Tasks() {
         }
       >
         Experiments
-      </Title>
+      </PageTitle>
       <Card>
-        {pages.map((after, place) => (
-          <Page key={after} after={after} more={place + 1 === pages.length && ((next) => setPages([...pages, next]))} />
+        {cursors.map((after, index) => (
+          <TaskListPage
+            key={after}
+            after={after}
+            onLoadMore={index + 1 === cursors.length && ((next) => setCursors([...cursors, next]))}
+          />
         ))}
       </Card>
     </>
   );
 }
 
-function Page({ after, more }) {
-  const first = after === "";
-  const question = `/tasks?limit=${first ? PAGE : LARGEST}${first ? "" : `&after=${encodeURIComponent(after)}`}`;
-  const { data, problem } = useAnswer(question, { seconds: first ? 10 : Infinity, events: first });
-  if (!data) return <Waiting problem={problem} />;
+function TaskListPage({ after, onLoadMore }) {
+  const isFirst = after === "";
+  const listPath = isFirst
+    ? `/tasks?limit=${FIRST_PAGE_SIZE}`
+    : `/tasks?limit=${MAX_PAGE_SIZE}&after=${encodeURIComponent(after)}`;
+  const { data, problem } = useQuery(listPath, { seconds: isFirst ? 10 : Infinity, events: isFirst });
+  if (!data) return <Loading problem={problem} />;
   return (
     <>
-      <TaskTable tasks={data.tasks} none="None has run yet." />
-      {more && data.next && (
-        <button type="button" onClick={() => more(data.next)}>
+      <TaskTable tasks={data.tasks} emptyMessage="None has run yet." />
+      {onLoadMore && data.next && (
+        <button type="button" onClick={() => onLoadMore(data.next)}>
           Older ones
         </button>
       )}
@@ -51,20 +59,23 @@ function Page({ after, more }) {
   );
 }
 
-/** Tasks with what came of them. */
-export const TaskTable = ({ tasks, none }) => (
+/** A table of tasks and their outcomes. */
+export const TaskTable = ({ tasks, emptyMessage }) => (
   <Table
     label="Experiments"
-    keyOf={(task) => task.id}
+    rowKey={(task) => task.id}
     rows={tasks}
-    none={none}
+    emptyMessage={emptyMessage}
     columns={[
-      ["Experiment", (task) => <a href={path`#/tasks/${task.id}`}>{task.name}</a>],
-      ["Outcome", (task) => <Outcome task={task} />],
+      ["Experiment", (task) => <a href={encodePath`#/tasks/${task.id}`}>{task.name}</a>],
+      ["Outcome", (task) => <OutcomeBadge task={task} />],
       ["Question", (task) => (task.description ? <span class="soft">{task.description}</span> : "–")],
-      ["Nodes", (task) => (task.targets.length === 1 ? task.targets[0] : count(task.targets.length, "node"))],
-      ["Started", (task) => <Moment ms={task.startedMs || task.submittedMs} />],
-      ["Took", (task) => (hasEnded(task) && task.startedMs ? span((task.endedMs - task.startedMs) / 1000) : "–")],
+      ["Nodes", (task) => (task.targets.length === 1 ? task.targets[0] : formatCount(task.targets.length, "node"))],
+      ["Started", (task) => <RelativeTime ms={task.startedMs || task.submittedMs} />],
+      [
+        "Took",
+        (task) => (hasEnded(task) && task.startedMs ? formatDuration((task.endedMs - task.startedMs) / 1000) : "–"),
+      ],
     ]}
   />
 );

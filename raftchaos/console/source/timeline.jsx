@@ -1,52 +1,77 @@
-// Steps, nodes, probes and clients on one axis of time. Everything has the same width, so one look down is one moment.
+// The timeline of a task: steps, nodes, probes and client traffic on one time axis. All lanes and charts have the same
+// width, so a vertical line through them is a single moment.
 import { useContext, useMemo, useState } from "preact/hooks";
 import { Chart } from "./chart.jsx";
-import { Reach } from "./live.js";
-import { byName, count, many, spaced, span, timeOf, toneOf } from "./words.js";
+import { Connectivity } from "./live.js";
+import {
+  camelCaseToWords,
+  compareNames,
+  formatCount,
+  formatDuration,
+  formatNumber,
+  formatTime,
+  toneOf,
+} from "./format.js";
 
-const LATE = 3000; // ms at the end of a report that not all nodes may have told
-const CALM = 20_000; // ms before the first fault that are always worth a look
-const LANES = 12; // nodes that are shown at first
+// Some nodes may not have reported this last part of a final report.
+const INCOMPLETE_TAIL_MS = 3000;
+// At least this much of the time before the task started is shown.
+const MIN_BASELINE_MS = 20_000;
+// The lanes of further nodes are hidden until the user expands them.
+const MAX_COLLAPSED_LANES = 12;
 
-/** `seen` is the report of the task so far. */
-export function Timeline({ task, seen }) {
-  const [moment, setMoment] = useState(null); // the place that somebody looks at
-  const [all, setAll] = useState(false);
-  const { startMs, knownMs, stepMs, places, curves, probes, times } = useMemo(() => known(seen, task), [seen]);
-  const endMs = task.endedMs ? knownMs : Math.max(knownMs, task.nowMs, seen.task.nowMs); // runs are known up to now
-  const brokeMs = task.brokeIn?.atMs > startMs && task.brokeIn.atMs;
-  const { pastMs } = useContext(Reach);
-  const openMs = pastMs || endMs; // up to when faults are known that have not ended
-  const spans = faultSpans(task, openMs);
-  const nodes = [...new Set(task.steps.flatMap((step) => step.runs.map((run) => run.node)))].sort(byName);
-  const track = { startMs, endMs };
-  const broke = brokeMs && <Bar {...track} from={brokeMs} to={brokeMs} tone="broke" title="Here the service broke" />;
-  const begins = task.steps.map((step) => Math.min(...step.runs.map((run) => run.activeMs || Infinity)));
-  const [requests, latency] = curves;
-  const drawn = curves.filter(({ lines }) => lines.some(([, , values]) => values.some((one) => one != null)));
-  const at = Math.min(
-    moment ?? (brokeMs && task.endedMs ? Math.floor((brokeMs - startMs) / stepMs) : places),
-    requests.lines[0][2].findLastIndex((one) => one != null),
+/** `report` is the task's interim or final report. */
+export function Timeline({ task, report }) {
+  // This is the index of the sample that the user points at.
+  const [cursorIndex, setCursorIndex] = useState(null);
+  const [showAllNodes, setShowAllNodes] = useState(false);
+  const { startMs, knownMs, stepMs, sampleCount, charts, probes, times } = useMemo(
+    () => timelineData(report, task),
+    [report],
   );
-  const told = (values, unit) => (values[at] == null ? "" : `${many(values[at])}${unit}`);
+  // The runs are known up to the present, even where samples are not.
+  const endMs = task.endedMs ? knownMs : Math.max(knownMs, task.nowMs, report.task.nowMs);
+  const brokeMs = task.brokeIn?.atMs > startMs && task.brokeIn.atMs;
+  const { staleSinceMs } = useContext(Connectivity);
+  // Runs that have not ended are drawn up to this time.
+  const openRunsEndMs = staleSinceMs || endMs;
+  const spans = faultSpans(task, openRunsEndMs);
+  const nodes = [...new Set(task.steps.flatMap((step) => step.runs.map((run) => run.node)))].sort(compareNames);
+  const track = { startMs, endMs };
+  const breachMarker = brokeMs && (
+    <Bar {...track} from={brokeMs} to={brokeMs} tone="broke" title="Here the service broke" />
+  );
+  const stepStartsMs = task.steps.map((step) => Math.min(...step.runs.map((run) => run.activeMs || Infinity)));
+  const [requests, latency] = charts;
+  const chartsWithData = charts.filter(({ lines }) =>
+    lines.some(([, , values]) => values.some((value) => value != null)),
+  );
+  // The legends show the sample under the cursor, or else the breach of an ended task, or else the latest sample.
+  const sampleIndex = Math.min(
+    cursorIndex ?? (brokeMs && task.endedMs ? Math.floor((brokeMs - startMs) / stepMs) : sampleCount),
+    requests.lines[0][2].findLastIndex((value) => value != null),
+  );
+  const formatSample = (values, unit) =>
+    values[sampleIndex] == null ? "" : `${formatNumber(values[sampleIndex])}${unit}`;
   return (
     <>
       <div>
         {nodes.length > 0 && (
-          <Line name="Steps">
-            {task.steps.map((step, place) => {
-              const from = begins[place]; // its name has room until the next one begins
-              const to = Math.min(endMs, ...begins.filter((one) => one > from));
+          <Lane name="Steps">
+            {task.steps.map((step, index) => {
+              // The label of a step may extend to the start of the next step.
+              const from = stepStartsMs[index];
+              const to = Math.min(endMs, ...stepStartsMs.filter((stepStartMs) => stepStartMs > from));
               return (
                 <Bar key={step.index} {...track} from={from} to={to} tone="step" title={step.name}>
                   {step.name}
                 </Bar>
               );
             })}
-          </Line>
+          </Lane>
         )}
-        {nodes.slice(0, all ? Infinity : LANES).map((node) => (
-          <Line key={node} name={node}>
+        {nodes.slice(0, showAllNodes ? Infinity : MAX_COLLAPSED_LANES).map((node) => (
+          <Lane key={node} name={node}>
             {task.steps.flatMap((step) =>
               step.runs
                 .filter((run) => run.node === node && run.activeMs)
@@ -55,23 +80,23 @@ export function Timeline({ task, seen }) {
                     key={run.id}
                     {...track}
                     from={run.activeMs}
-                    to={run.endedMs || openMs}
+                    to={run.endedMs || openRunsEndMs}
                     tone={`run ${toneOf(run.status)}`}
-                    title={`${step.name} on ${node}: ${spaced(run.status)}${run.endedMs ? ` after ${span((run.endedMs - run.activeMs) / 1000)}` : ""}`}
+                    title={`${step.name} on ${node}: ${camelCaseToWords(run.status)}${run.endedMs ? ` after ${formatDuration((run.endedMs - run.activeMs) / 1000)}` : ""}`}
                   />
                 )),
             )}
-            {broke}
-          </Line>
+            {breachMarker}
+          </Lane>
         ))}
-        {nodes.length > LANES && (
-          <button type="button" class="plain" onClick={() => setAll(!all)}>
-            {all ? "Fewer" : `All ${count(nodes.length, "node")}`}
+        {nodes.length > MAX_COLLAPSED_LANES && (
+          <button type="button" class="plain" onClick={() => setShowAllNodes(!showAllNodes)}>
+            {showAllNodes ? "Fewer" : `All ${formatCount(nodes.length, "node")}`}
           </button>
         )}
         {probes.map((probe) => (
-          <Line key={probe.name} name={probe.name}>
-            {stretches(probe.states).map(([state, from, to]) => (
+          <Lane key={probe.name} name={probe.name}>
+            {groupEqualStates(probe.states).map(([state, from, to]) => (
               <Bar
                 key={from}
                 {...track}
@@ -82,49 +107,50 @@ export function Timeline({ task, seen }) {
               />
             ))}
             <Bar {...track} from={knownMs} to={endMs} tone="waiting" title="not known yet" />
-            {broke}
-          </Line>
+            {breachMarker}
+          </Lane>
         ))}
-        {drawn.map(({ name, unit, lines }) => (
+        {chartsWithData.map(({ name, unit, lines }) => (
           <div class="line plot" key={name}>
             <div class="legend">
               <strong>{name}</strong>
-              {lines.map(([told, kind, values]) => (
+              {lines.map(([label, kind, values]) => (
                 <span key={kind} class={`key ${kind}`}>
-                  {told} <b>{values[at] == null ? "–" : `${many(values[at])}${unit}`}</b>
+                  {label} <b>{values[sampleIndex] == null ? "–" : `${formatNumber(values[sampleIndex])}${unit}`}</b>
                 </span>
               ))}
             </div>
             <Chart
-              key={drawn.length} // the axis goes to the last one
+              // Recreate the charts when their number changes, because only the last one has the time axis.
+              key={chartsWithData.length}
               label={name}
               from={startMs / 1000}
               to={endMs / 1000}
               times={times}
               lines={lines}
-              spans={spans}
-              mark={brokeMs && brokeMs / 1000}
-              axis={name === drawn.at(-1).name}
-              at={moment}
-              onPoint={setMoment}
+              shadedSpans={spans}
+              markerTime={brokeMs && brokeMs / 1000}
+              showTimeAxis={name === chartsWithData.at(-1).name}
+              cursorIndex={cursorIndex}
+              onCursorMove={setCursorIndex}
             />
           </div>
         ))}
       </div>
-      {drawn.length > 0 && (
+      {chartsWithData.length > 0 && (
         <div class="line">
           <div class="moment">
             <label for="moment">Moment</label>
-            <output>{timeOf(startMs + at * stepMs)}</output>
+            <output>{formatTime(startMs + sampleIndex * stepMs)}</output>
           </div>
           <input
             id="moment"
             type="range"
             min="0"
-            max={places - 1}
-            value={at}
-            onInput={(event) => setMoment(Number(event.target.value))}
-            aria-valuetext={`${timeOf(startMs + at * stepMs)}: ${told(requests.lines[0][2], " requests per second")}, ${told(requests.lines[1][2], " failed")}, ${told(latency.lines[1][2], " ms for 95 %")}`}
+            max={sampleCount - 1}
+            value={sampleIndex}
+            onInput={(event) => setCursorIndex(Number(event.target.value))}
+            aria-valuetext={`${formatTime(startMs + sampleIndex * stepMs)}: ${formatSample(requests.lines[0][2], " requests per second")}, ${formatSample(requests.lines[1][2], " failed")}, ${formatSample(latency.lines[1][2], " ms for 95 %")}`}
           />
         </div>
       )}
@@ -137,7 +163,7 @@ export function Timeline({ task, seen }) {
   );
 }
 
-const Line = ({ name, children }) => (
+const Lane = ({ name, children }) => (
   <div class="line">
     <span class="name" title={name}>
       {name}
@@ -148,8 +174,8 @@ const Line = ({ name, children }) => (
 
 function Bar({ startMs, endMs, from, to, tone = "", title, children }) {
   if (from >= endMs) return null;
-  const place = (ms) => Math.min(100, Math.max(0, (100 * (ms - startMs)) / (endMs - startMs)));
-  const style = { left: `${place(from)}%`, width: `${Math.max(place(to) - place(from), 0.3)}%` };
+  const toPercent = (ms) => Math.min(100, Math.max(0, (100 * (ms - startMs)) / (endMs - startMs)));
+  const style = { left: `${toPercent(from)}%`, width: `${Math.max(toPercent(to) - toPercent(from), 0.3)}%` };
   return (
     <span class={`bar ${tone}`} style={style} title={title}>
       {children ?? <span class="hidden">{title}</span>}
@@ -157,26 +183,34 @@ function Bar({ startMs, endMs, from, to, tone = "", title, children }) {
   );
 }
 
-/** What the report knows, with half as much calm before the first fault as the experiment lasts. */
-function known({ startMs, stepMs, traffic, probes, task: { endedMs } }, task) {
-  const seen = [traffic.requests, ...probes.map((probe) => probe.states)];
-  const firsts = seen.map((values) => values.findIndex((one) => one != null)).filter((place) => place >= 0);
-  const planned = task.steps.reduce((sum, step) => sum + 1000 * (step.durationSeconds + step.delayBeforeSeconds), 0);
-  const calm = Math.floor(((task.startedMs || task.submittedMs) - Math.max(CALM, planned / 2) - startMs) / stepMs);
-  const first = Math.max(firsts.length ? Math.min(...firsts) : 0, calm);
-  const late = endedMs ? Math.ceil(LATE / stepMs) : 0; // so far it has only what all have told
-  const from = (values) => values.slice(first, values.length - late);
-  const perSecond = (values) => from(values).map((value) => (value == null ? null : (value * 1000) / stepMs));
-  const places = Math.max(traffic.requests.length - first - late, 0);
-  const begin = startMs + first * stepMs;
+/**
+ * Extract the series to draw from a report. They are trimmed so that the baseline before the task is half as long as
+ * the planned experiment, but at least MIN_BASELINE_MS.
+ */
+function timelineData({ startMs, stepMs, traffic, probes, task: { endedMs } }, task) {
+  const allSeries = [traffic.requests, ...probes.map((probe) => probe.states)];
+  const firstSampleIndexes = allSeries
+    .map((values) => values.findIndex((value) => value != null))
+    .filter((index) => index >= 0);
+  const plannedMs = task.steps.reduce((sum, step) => sum + 1000 * (step.durationSeconds + step.delayBeforeSeconds), 0);
+  const baselineStartIndex = Math.floor(
+    ((task.startedMs || task.submittedMs) - Math.max(MIN_BASELINE_MS, plannedMs / 2) - startMs) / stepMs,
+  );
+  const firstIndex = Math.max(firstSampleIndexes.length ? Math.min(...firstSampleIndexes) : 0, baselineStartIndex);
+  // An interim report contains only samples that all nodes have reported.
+  const incompleteSamples = endedMs ? Math.ceil(INCOMPLETE_TAIL_MS / stepMs) : 0;
+  const trim = (values) => values.slice(firstIndex, values.length - incompleteSamples);
+  const perSecond = (values) => trim(values).map((value) => (value == null ? null : (value * 1000) / stepMs));
+  const sampleCount = Math.max(traffic.requests.length - firstIndex - incompleteSamples, 0);
+  const trimmedStartMs = startMs + firstIndex * stepMs;
   return {
-    startMs: begin,
-    knownMs: begin + Math.max(places, 1) * stepMs,
+    startMs: trimmedStartMs,
+    knownMs: trimmedStartMs + Math.max(sampleCount, 1) * stepMs,
     stepMs,
-    places,
-    times: Array.from({ length: places }, (_, place) => (begin + (place + 0.5) * stepMs) / 1000),
-    probes: probes.map((probe) => ({ ...probe, states: from(probe.states) })),
-    curves: [
+    sampleCount,
+    times: Array.from({ length: sampleCount }, (_, index) => (trimmedStartMs + (index + 0.5) * stepMs) / 1000),
+    probes: probes.map((probe) => ({ ...probe, states: trim(probe.states) })),
+    charts: [
       {
         name: "Requests a second",
         unit: "",
@@ -189,36 +223,36 @@ function known({ startMs, stepMs, traffic, probes, task: { endedMs } }, task) {
         name: "Response time",
         unit: " ms",
         lines: [
-          ["p50", "p50", from(traffic.p50)],
-          ["p95", "p95", from(traffic.p95)],
-          ["p99", "p99", from(traffic.p99)],
+          ["p50", "p50", trim(traffic.p50)],
+          ["p95", "p95", trim(traffic.p95)],
+          ["p99", "p99", trim(traffic.p99)],
         ],
       },
     ],
   };
 }
 
-/** When any fault was active, as seconds: overlapping times are one. */
-function faultSpans(task, openMs) {
+/** Return the periods in which any fault was active, as `[from, to]` in seconds. Overlapping periods are merged. */
+function faultSpans(task, openRunsEndMs) {
   const runs = task.steps.flatMap((step) => step.runs).filter((run) => run.activeMs);
   const spans = runs
-    .map((run) => [run.activeMs / 1000, (run.endedMs || openMs) / 1000])
-    .sort((one, other) => one[0] - other[0]);
-  return spans.reduce((found, [from, to]) => {
-    const last = found.at(-1);
+    .map((run) => [run.activeMs / 1000, (run.endedMs || openRunsEndMs) / 1000])
+    .sort((a, b) => a[0] - b[0]);
+  return spans.reduce((merged, [from, to]) => {
+    const last = merged.at(-1);
     if (last && from <= last[1] + 0.5) last[1] = Math.max(last[1], to);
-    else found.push([from, to]);
-    return found;
+    else merged.push([from, to]);
+    return merged;
   }, []);
 }
 
-/** Equal states in a row, as `[state, from, to]`. */
-function stretches(states) {
-  const found = [];
-  states.forEach((state, place) => {
-    const last = found.at(-1);
-    if (last && last[0] === state && last[2] === place) last[2] = place + 1;
-    else if (state) found.push([state, place, place + 1]);
+/** Group consecutive equal states into `[state, fromIndex, toIndex]`, where `toIndex` is exclusive. */
+function groupEqualStates(states) {
+  const groups = [];
+  states.forEach((state, index) => {
+    const last = groups.at(-1);
+    if (last && last[0] === state && last[2] === index) last[2] = index + 1;
+    else if (state) groups.push([state, index, index + 1]);
   });
-  return found;
+  return groups;
 }

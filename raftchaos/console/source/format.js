@@ -1,0 +1,101 @@
+// Formats numbers, times and states for display.
+
+const oneDecimalFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+const integerFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const fourDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
+const dayAndTimeFormat = new Intl.DateTimeFormat("en-GB", {
+  day: "numeric",
+  month: "short",
+  hour: "2-digit",
+  minute: "2-digit",
+});
+const timeFormat = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const dateFormat = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+
+/** Format a number as "1,234" or "0.3". An unknown value becomes a dash. */
+export const formatNumber = (value) =>
+  value == null ? "–" : (value >= 10 ? integerFormat : oneDecimalFormat).format(value);
+
+/** Format a number with four significant digits, as "-0.0123" or "12.35K". An unknown value becomes a dash. */
+export const formatPrecise = (value) =>
+  value == null ? "–" : fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
+
+/** Format a number with its noun, as "1 node" or "3 nodes". */
+export const formatCount = (value, singular, plural = `${singular}s`) =>
+  `${formatNumber(value)} ${value === 1 ? singular : plural}`;
+
+/** Format a duration with non-breaking spaces, as "12 s", "3 min", "2 h 5 min" or "4 days". */
+export const formatDuration = (seconds) => durationText(seconds).replaceAll(" ", "\u00a0");
+
+function durationText(seconds) {
+  if (seconds < 1) return `${Math.round(seconds * 1000)} ms`;
+  const wholeSeconds = Math.round(seconds);
+  if (wholeSeconds < 60) return `${seconds < 10 ? formatNumber(seconds) : wholeSeconds} s`;
+  if (wholeSeconds < 3600)
+    return `${Math.floor(wholeSeconds / 60)} min${wholeSeconds % 60 ? ` ${wholeSeconds % 60} s` : ""}`;
+  const minutes = Math.round(wholeSeconds / 60);
+  if (minutes < 48 * 60) return `${Math.floor(minutes / 60)} h${minutes % 60 ? ` ${minutes % 60} min` : ""}`;
+  return formatCount(Math.round(minutes / 60 / 24), "day");
+}
+
+/** Format a time roughly and relative to now, as "2 min ago" or "in 3 h". */
+export function formatRelativeTime(ms, now = Date.now()) {
+  const seconds = Math.abs(now - ms) / 1000;
+  if (seconds < 5) return "now";
+  const units = [
+    [86_400, "day"],
+    [3600, "h"],
+    [60, "min"],
+    [1, "s"],
+  ];
+  const [unitSeconds, unit] = units.find(([unitSeconds]) => seconds >= unitSeconds);
+  const amount = Math.round(seconds / unitSeconds);
+  const distance = `${amount} ${unit === "day" && amount > 1 ? "days" : unit}`;
+  return ms < now ? `${distance} ago` : `in ${distance}`;
+}
+
+export const formatTime = (ms) => timeFormat.format(ms);
+export const formatDayAndTime = (ms) => dayAndTimeFormat.format(ms);
+export const formatDate = (ms) => dateFormat.format(ms);
+
+/** Compare names in natural order, so that node-2 comes before node-10. */
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
+
+/** Join names with commas. A list longer than `limit` is cut short and ends with "and 3 more" or the like. */
+export const formatNames = (names, limit = 4) =>
+  names.length <= limit
+    ? names.join(", ")
+    : `${names.slice(0, limit - 1).join(", ")} and ${names.length - limit + 1} more`;
+
+/** Capitalize the first letter of a text, unless it starts with a name such as gRPC. */
+export const capitalize = (text) => (/^[a-z][A-Z]/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1));
+
+/** Turn an identifier of the API, such as "notReached", into words. */
+export const camelCaseToWords = (identifier) => identifier.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+
+const FINAL_STATUSES = ["completed", "failed", "aborted", "cancelled", "halted", "revertFailed"];
+export const hasEnded = (task) => FINAL_STATUSES.includes(task.status);
+
+const STATES_BY_TONE = {
+  good: ["passed", "succeeded", "done", "active node", "completed", "ok"],
+  bad: ["failed", "revertFailed", "aborted", "halted", "bad"],
+  doubt: ["inconclusive", "degraded", "interrupted", "cancelled", "paused", "awaitingApproval", "unreachable"],
+  live: ["running", "active", "granted", "reverting", "recovering"],
+};
+/** Return the CSS class that colors a state: good, bad, doubt, live or calm. */
+export const toneOf = (state) =>
+  Object.keys(STATES_BY_TONE).find((tone) => STATES_BY_TONE[tone].includes(state)) ?? "calm";
+
+const STRENGTH_PARAMETER = /(ms|seconds?|bytes|percent)$/i;
+/**
+ * Format the parameters of a fault on one line. It includes those that set the fault's strength, and those that differ
+ * from their default in `schemas`, which holds the JSON schema of each parameter.
+ */
+export const formatParameters = (parameters, schemas = {}) =>
+  Object.entries(parameters)
+    .filter(([name, value]) => (value && STRENGTH_PARAMETER.test(name)) || value !== schemas[name]?.default)
+    .map(
+      ([name, value]) =>
+        `${name}: ${Array.isArray(value) ? value.join(", ") : typeof value === "object" ? JSON.stringify(value) : value}`,
+    )
+    .join(", ");
