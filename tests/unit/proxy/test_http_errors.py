@@ -94,7 +94,7 @@ def test_a_late_error_comes_at_once_when_the_fault_ends() -> None:
     driver.client(GET)
     driver.set_faults()
     assert parse_response(driver.sent[DOWNSTREAM])[0] == 504
-    assert parse_response(exchange(driver))[0] == 504 or parse_response(driver.sent[DOWNSTREAM])[3]
+    assert parse_response(exchange(driver))[0] == 200
 
 
 @pytest.mark.parametrize("broken", [False, True])

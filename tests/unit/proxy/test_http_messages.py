@@ -186,12 +186,10 @@ def test_a_request_is_damaged() -> None:
     driver = EngineDriver([fault("http_modify", corruptRate=0, direction="upstream")])
     sent = request("POST", "/", b"hello", chunked=True)
     driver.client(sent)
-    received = driver.sent[UPSTREAM]
-    assert (
-        sum(a != b for a, b in zip(received, sent, strict=True)) == 1
-        if len(received) == len(sent)
-        else b"chunked" in received
-    )
+    _, _, chunks = driver.sent[UPSTREAM].partition(b"\r\n\r\n")
+    _, _, body, rest = parse_response(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunks)
+    assert sum(a != b for a, b in zip(body, b"hello", strict=True)) == 1
+    assert rest == b""
 
 
 def test_a_modification_in_progress_is_completed_after_its_fault_ends() -> None:

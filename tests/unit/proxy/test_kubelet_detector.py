@@ -63,7 +63,7 @@ def test_a_probe_is_recognized_by_its_path_and_user_agent() -> None:
     ):
         driver = EngineDriver([pod_fault("latency", latencyMs=2500)])
         driver.client(sent)
-        assert (driver.sent[UPSTREAM] == sent) is not is_kubelet or is_kubelet, sent
+        assert driver.sent[UPSTREAM] == sent, "the fault delays only responses"
         driver.service(OK)
         assert (driver.sent[DOWNSTREAM] == OK) is is_kubelet, sent
 
