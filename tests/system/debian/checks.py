@@ -1,5 +1,8 @@
-"""The tests of faults that need what a small machine's kernel may lack: netem, the io controller of cgroup v2, systemd
-as the first process. They skip on a machine without these; on Debian's kernel each must pass."""
+"""The tests that run in the Debian virtual machine.
+
+They need features that a minimal host may lack: netem, the io controller of cgroup v2, or systemd as PID 1. They are
+skipped on such a host, but each must pass on Debian's kernel.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ CHECKS: Final = (
 
 
 def checking(folder: Path) -> DebianMachine:
-    """A virtual machine that does one check after the other, in one boot."""
+    """Return a virtual machine that runs all checks in sequence during one boot."""
     return DebianMachine(
         folder, kernel.prepared(), "tests.system.debian.inside", "--timeout=300", "--reruns=1", *CHECKS
     )

@@ -1,4 +1,4 @@
-"""In the virtual machine: pytest with the checks that it was booted for, and each result told to the outside."""
+"""The entry point inside the virtual machine: it runs the checks with pytest and sends each result to the host."""
 
 from __future__ import annotations
 
@@ -11,32 +11,35 @@ import pytest
 from tests.support.processes.virtual_machine import send_to_host
 
 
-class Teller:
-    """Tells each try of a check when it has ended, its preparation and its tidying up included."""
+class ResultReporter:
+    """A pytest plug-in that reports each attempt of a check when it ends, including its setup and teardown."""
 
     def __init__(self) -> None:
-        self._bad: list[str] = []
+        self._failures: list[str] = []
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
-        """What cannot be imported ends it all."""
+        """Report a collection error, which fails the whole run."""
         if report.failed:
             send_to_host(failed=report.longreprtext)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Each of its three parts."""
+        """Collect the outcomes of setup, call and teardown, and send them at the end of the attempt."""
         if not report.passed:
-            self._bad.append(f"{report.when} {report.outcome}: {report.longreprtext}")
+            self._failures.append(f"{report.when} {report.outcome}: {report.longreprtext}")
         if report.when == "teardown" or report.outcome == "rerun":
-            send_to_host(check=report.nodeid, bad="\n".join(self._bad))
-            self._bad.clear()
+            send_to_host(check=report.nodeid, bad="\n".join(self._failures))
+            self._failures.clear()
 
 
-_PARTS: Final = (
+_WARM_UP_IMPORTS: Final = (
     "import raftchaos.cli.main, raftchaos.peer.wiring, raftchaos.proxy.__main__, raftchaos.faults.reaper.main"
 )
-"""What a peer reads as it starts: the first time takes the host's time, and is no part of any check."""
+"""The modules that a peer loads at startup. The first load is slow, so it happens before any check."""
 
 if __name__ == "__main__":
-    subprocess.run([sys.executable, "-c", _PARTS], check=True, timeout=600)
-    code = pytest.main(["-p", "no:cacheprovider", "-q", "-s", *sys.argv[1:]], plugins=[Teller()])
-    send_to_host(failed=f"pytest has ended with {code!r}") if code not in (0, 1) else send_to_host(ended=int(code))
+    subprocess.run([sys.executable, "-c", _WARM_UP_IMPORTS], check=True, timeout=600)
+    code = pytest.main(["-p", "no:cacheprovider", "-q", "-s", *sys.argv[1:]], plugins=[ResultReporter()])
+    if code in (0, 1):
+        send_to_host(ended=int(code))
+    else:
+        send_to_host(failed=f"pytest has ended with {code!r}")

@@ -1,4 +1,4 @@
-"""Debian's kernel, unpacked and not installed, and what it needs to find this machine's files: kept in `build/`."""
+"""Debian's kernel and an initrd that mounts the host's files. Both are cached in `build/`; nothing is installed."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 
 from tests.support.processes.virtual_machine import PROJECT_ROOT
 
-SHARER: Final = "/usr/lib/qemu/virtiofsd"
+VIRTIOFSD: Final = "/usr/lib/qemu/virtiofsd"
 SYSTEMD: Final = "/lib/systemd/systemd"
 _PACKAGES: Final = {
     "qemu-system-x86_64": "qemu-system-x86",
-    SHARER: "qemu-system-common",
+    VIRTIOFSD: "qemu-system-common",
     SYSTEMD: "systemd",
     "busybox": "busybox-static",
     "modprobe": "kmod",
@@ -26,8 +26,8 @@ _PACKAGES: Final = {
     "ip": "iproute2",
     "nft": "nftables",
 }
-_META: Final = "linux-image-cloud-amd64"
-"""Small, and it has all that the checks need."""
+_KERNEL_METAPACKAGE: Final = "linux-image-cloud-amd64"
+"""The cloud kernel is small and has all the features that the checks need."""
 _MODULES: Final = ("virtio_pci", "virtiofs", "overlay")
 _APPLETS: Final = ("sh", "mount", "mkdir", "insmod", "switch_root", "cat")
 _INIT: Final = """#!/bin/sh
@@ -40,22 +40,25 @@ mount -t overlay -o lowerdir=/lower,upperdir=/overlay/upper,workdir=/overlay/wor
 for place in dev proc sys; do mount --move "/$place" "/root/$place"; done
 exec switch_root /root "$checks"
 """
-"""The root is this machine's, and what is written to it is forgotten. `checks` is a word of the kernel's command line:
-the program that is process 1."""
+"""The init script of the initrd.
+
+It mounts the host's root under an overlay that discards writes. The kernel parameter `checks` names the program that
+becomes PID 1.
+"""
 
 
 class Kernel(NamedTuple):
-    """What boots."""
+    """The files needed to boot a kernel."""
 
     version: str
     image: Path
     initrd: Path
     modules: Path
-    """What is to be at /lib/modules/<version>."""
+    """The directory to mount at /lib/modules/<version>."""
 
 
 def missing() -> str:
-    """What this machine lacks, and how to get it; empty if nothing."""
+    """Return the requirement that this host lacks and how to meet it, or "" if there is none."""
     if os.geteuid() != 0:
         return "the rights of root, to share this machine's files with a virtual one"
     if os.uname().machine != "x86_64":
@@ -65,7 +68,11 @@ def missing() -> str:
 
 
 def prepared(cache: Path = PROJECT_ROOT / "build" / "debian") -> Kernel:
-    """The kernel, from the cache or from Debian's archive. Raises CalledProcessError."""
+    """Return the kernel from the cache, downloading it from Debian's archive if necessary.
+
+    Raises:
+        CalledProcessError: If the download or the unpacking fails.
+    """
     if not (cache / "version").exists():
         shutil.rmtree(cache, ignore_errors=True)
         cache.mkdir(parents=True)
@@ -78,7 +85,7 @@ def prepared(cache: Path = PROJECT_ROOT / "build" / "debian") -> Kernel:
 
 
 def _fetch(cache: Path) -> str:
-    """Download and unpack; the version. A list of packages that is too old is renewed."""
+    """Download and unpack the kernel, and return its version. An outdated package list is updated first."""
     try:
         package = _download(cache)
     except subprocess.CalledProcessError:
@@ -93,14 +100,14 @@ def _fetch(cache: Path) -> str:
 
 
 def _download(cache: Path) -> str:
-    depends = _run(["apt-cache", "depends", _META]).split()
+    depends = _run(["apt-cache", "depends", _KERNEL_METAPACKAGE]).split()
     package = next(word for word in depends if word.startswith("linux-image-6") or word.startswith("linux-image-7"))
     _run(["apt-get", "download", "-q", package], cache)
     return package
 
 
 def _make_initrd(cache: Path, version: str) -> None:
-    """What loads the modules that the files of this machine are reached by, and goes on from there."""
+    """Build an initrd that loads the modules needed to mount the host's files, and then switches to them."""
     with tempfile.TemporaryDirectory() as folder:
         tree = Path(folder)
         for name in ("bin", "dev", "proc", "sys", "modules", "lower", "overlay", "root"):
@@ -112,8 +119,8 @@ def _make_initrd(cache: Path, version: str) -> None:
             (tree / "bin" / name).symlink_to("busybox")
         order: dict[str, Path] = {}
         for module in _MODULES:
-            told = _run(["modprobe", "-d", str(cache / "kernel"), "-S", version, "--show-depends", module])
-            files = [Path(line.split()[1]) for line in told.splitlines() if line.startswith("insmod ")]
+            dependencies = _run(["modprobe", "-d", str(cache / "kernel"), "-S", version, "--show-depends", module])
+            files = [Path(line.split()[1]) for line in dependencies.splitlines() if line.startswith("insmod ")]
             order |= {file.name: file for file in files}
         for file in order.values():
             shutil.copy(file, tree / "modules")
@@ -127,6 +134,6 @@ def _make_initrd(cache: Path, version: str) -> None:
         (cache / "initrd").write_bytes(gzip.compress(packed.stdout, 1))
 
 
-def _run(words: list[str], folder: Path | None = None) -> str:
-    """A command's output."""
-    return subprocess.run(words, cwd=folder, stdout=subprocess.PIPE, text=True, timeout=300, check=True).stdout
+def _run(command: list[str], folder: Path | None = None) -> str:
+    """Run a command and return its output."""
+    return subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, text=True, timeout=300, check=True).stdout

@@ -1,8 +1,8 @@
-"""A virtual machine with Debian's kernel, systemd as its first process, and this machine's files.
+"""A virtual machine with Debian's kernel, systemd as PID 1, and the host's files.
 
-It is emulated, so that it runs wherever qemu does, and its clock counts what it has executed: a busy host makes it
-late, but never slow in its own eyes. It believes to have one processor of some 200 to 1000 million instructions a
-second; where it waits, its time is ours.
+The machine is emulated, so it runs wherever qemu does. Its clock counts executed instructions: a busy host delays it,
+but it never appears slow from the inside. It sees one processor of about 200 to 1000 million instructions per second.
+While it is idle, its clock follows the host's.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Final, Self
 
 from tests.support.processes.virtual_machine import DIE_WITH_PARENT, PROJECT_ROOT, Guest
-from tests.system.debian.kernel import SHARER, SYSTEMD, Kernel
+from tests.system.debian.kernel import SYSTEMD, VIRTIOFSD, Kernel
 
 _MEGABYTES: Final = 1536
-_SHARED_WITHIN: Final = 20.0
-_SHARING: Final = ("-o", "sandbox=chroot", "-o", "source=/", "-o", "cache=always", "-o", "no_readdirplus")
-"""It holds a descriptor for each file that was ever looked at: so none for those that are merely listed."""
+_VIRTIOFSD_START_TIMEOUT_SECONDS: Final = 20.0
+_VIRTIOFSD_OPTIONS: Final = ("-o", "sandbox=chroot", "-o", "source=/", "-o", "cache=always", "-o", "no_readdirplus")
+"""virtiofsd keeps a descriptor for each file ever looked up. `no_readdirplus` avoids that for files only listed."""
 _INIT: Final = """#!/bin/bash
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 mount -t tmpfs run /run; mkdir -p /run/tmp /run/systemd/system /dev/pts /dev/shm /lib/modules/{version}
@@ -49,18 +49,20 @@ AllowIsolate=yes
 UNIT
 exec {systemd} --unit=checks.target
 """
-"""No unit of this machine is started: `/etc/systemd/system` is empty, and the target wants the checks alone."""
+"""The script run as PID 1. No unit of the host starts: `/etc/systemd/system` is empty, and the target requires only the
+checks.
+"""
 
 
 class DebianMachine(Guest):
-    """Runs one module of Python as a service of systemd's; its output is what the guest says."""
+    """A guest that runs one Python module as a systemd service. The module's output carries the guest's messages."""
 
-    def __init__(self, folder: Path, kernel: Kernel, module: str, *words: str) -> None:
-        """Runs `python -m module words…` in the project's folder."""
+    def __init__(self, folder: Path, kernel: Kernel, module: str, *arguments: str) -> None:
+        """Prepare to run `python -m module arguments...` in the project's folder."""
         super().__init__(folder)
         self.kernel = kernel
-        self._run = [sys.executable, "-m", module, *words]
-        self._sharer: subprocess.Popen[bytes] | None = None
+        self._guest_command = [sys.executable, "-m", module, *arguments]
+        self._virtiofsd: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
         try:
@@ -76,46 +78,73 @@ class DebianMachine(Guest):
                 version=self.kernel.version,
                 modules=shlex.quote(str(self.kernel.modules)),
                 project=PROJECT_ROOT,
-                command=" ".join(f'"{word}"' for word in self._run),
+                command=" ".join(f'"{argument}"' for argument in self._guest_command),
                 systemd=SYSTEMD,
             )
         )
         init.chmod(0o755)
-        socket = self._share()
+        socket = self._start_virtiofsd()
         return [
-            "qemu-system-x86_64", "-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
-            "-M", "q35", "-accel", "tcg,tb-size=512", "-icount", "shift=0", "-cpu", "max", "-m", str(_MEGABYTES),
-            "-object", f"memory-backend-memfd,id=memory,size={_MEGABYTES}M,share=on", "-numa", "node,memdev=memory",
-            "-chardev", f"socket,id=host,path={socket}", "-device", "vhost-user-fs-pci,chardev=host,tag=host",
-            "-kernel", str(self.kernel.image), "-initrd", str(self.kernel.initrd),
-            "-append", f"console=ttyS0 quiet panic=-1 mitigations=off checks={init}",
-            "-serial", f"file:{self.folder / 'console'}", "-serial", "stdio",
-        ]  # fmt: skip
+            "qemu-system-x86_64",
+            "-nodefaults",
+            "-no-user-config",
+            "-no-reboot",
+            "-display",
+            "none",
+            "-M",
+            "q35",
+            "-accel",
+            "tcg,tb-size=512",
+            "-icount",
+            "shift=0",
+            "-cpu",
+            "max",
+            "-m",
+            str(_MEGABYTES),
+            "-object",
+            f"memory-backend-memfd,id=memory,size={_MEGABYTES}M,share=on",
+            "-numa",
+            "node,memdev=memory",
+            "-chardev",
+            f"socket,id=host,path={socket}",
+            "-device",
+            "vhost-user-fs-pci,chardev=host,tag=host",
+            "-kernel",
+            str(self.kernel.image),
+            "-initrd",
+            str(self.kernel.initrd),
+            "-append",
+            f"console=ttyS0 quiet panic=-1 mitigations=off checks={init}",
+            "-serial",
+            f"file:{self.folder / 'console'}",
+            "-serial",
+            "stdio",
+        ]
 
     def cut(self) -> None:
         super().cut()
-        if self._sharer is not None:
-            self._sharer.kill()
-            self._sharer.wait(10)
-            self._sharer = None
+        if self._virtiofsd is not None:
+            self._virtiofsd.kill()
+            self._virtiofsd.wait(10)
+            self._virtiofsd = None
 
     def __str__(self) -> str:
         console = self.folder / "console"
         return super().__str__() + (console.read_text(errors="replace")[-3000:] if console.exists() else "")
 
-    def _share(self) -> Path:
-        """Start what gives the guest this machine's files; its socket."""
+    def _start_virtiofsd(self) -> Path:
+        """Start the daemon that shares the host's files with the guest, and return its socket."""
         socket = self.folder / "host.sock"
         with (self.folder / "sharer.log").open("wb") as log:
-            self._sharer = subprocess.Popen(
-                [*DIE_WITH_PARENT, SHARER, f"--socket-path={socket}", *_SHARING],
+            self._virtiofsd = subprocess.Popen(
+                [*DIE_WITH_PARENT, VIRTIOFSD, f"--socket-path={socket}", *_VIRTIOFSD_OPTIONS],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
-        end = time.monotonic() + _SHARED_WITHIN
+        deadline = time.monotonic() + _VIRTIOFSD_START_TIMEOUT_SECONDS
         while not socket.exists():
-            if self._sharer.poll() is not None or time.monotonic() > end:
+            if self._virtiofsd.poll() is not None or time.monotonic() > deadline:
                 raise AssertionError(f"no files are shared: {(self.folder / 'sharer.log').read_text()}")
             time.sleep(0.02)
         return socket

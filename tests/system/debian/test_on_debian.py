@@ -1,4 +1,4 @@
-"""What `checks` lists, run by pytest on Debian's kernel: each has passed there."""
+"""Tests that each check in `checks` passes on Debian's kernel."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from tests.system.debian import kernel
 from tests.system.debian.checks import CHECKS
 from tests.system.debian.machine import DebianMachine
 
-PATIENCE: Final = 1_800.0
-"""Seconds for what takes twenty on a quiet machine: the virtual one has what other tests leave of the processors."""
-TRIED: Final[Counter[str]] = Counter()
-"""How often each was asked for: the virtual machine does what fails a second time, for whoever tries tests twice."""
+TIMEOUT_SECONDS: Final = 1_800.0
+"""The checks take 20 seconds on a quiet host, but the guest only gets the CPU time that other tests leave."""
+ATTEMPTS: Final[Counter[str]] = Counter()
+"""The number of attempts per check. The guest reruns a failed check, so a rerun on the host finds a second result."""
 
 
-@pytest.mark.timeout(PATIENCE + 60)
+@pytest.mark.timeout(TIMEOUT_SECONDS + 60)
 @pytest.mark.parametrize("check", CHECKS)
 def test_on_debian(check: str, require: Callable[[bool, str], None], request: pytest.FixtureRequest) -> None:
     require(not kernel.missing(), kernel.missing())
     debian: DebianMachine = request.getfixturevalue("debian")
-    TRIED[check] += 1
-    debian.until(lambda: len(debian.said(check=check)) >= TRIED[check], PATIENCE, check)
-    bad = debian.said(check=check)[TRIED[check] - 1].what["bad"]
-    assert not bad, bad
+    ATTEMPTS[check] += 1
+    debian.until(lambda: len(debian.said(check=check)) >= ATTEMPTS[check], TIMEOUT_SECONDS, check)
+    failures = debian.said(check=check)[ATTEMPTS[check] - 1].what["bad"]
+    assert not failures, failures

@@ -1,4 +1,4 @@
-"""Fixtures of several files of faults: a disk of its own, and who writes to it."""
+"""Fixtures shared by the system tests of faults: a dedicated disk, and a process that writes to it."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ MEBI = 1024 * 1024
 
 @pytest.fixture
 def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Path]:
-    """A file system of 200 MiB of its own, on a loop device."""
+    """A dedicated file system of 200 MiB on a loop device."""
     require(os.geteuid() == 0, "the permission to mount (run as root)")
-    image, folder = tmp_path / "image", tmp_path / "disk"
+    image = tmp_path / "image"
+    folder = tmp_path / "disk"
     folder.mkdir()
     with image.open("wb") as file:
         file.truncate(200 * MEBI)
     try:
-        made = subprocess.run(["mkfs.ext4", "-q", "-m", "0", str(image)], capture_output=True, check=False)
+        mkfs = subprocess.run(["mkfs.ext4", "-q", "-m", "0", str(image)], capture_output=True, check=False)
     except FileNotFoundError:
-        made = subprocess.CompletedProcess([], 1)
-    require(made.returncode == 0, "mkfs.ext4 (install the package e2fsprogs)")
+        mkfs = subprocess.CompletedProcess([], 1)
+    require(mkfs.returncode == 0, "mkfs.ext4 (install the package e2fsprogs)")
     mounted = subprocess.run(["mount", "-o", "loop", str(image), str(folder)], capture_output=True, check=False)
     require(mounted.returncode == 0, f"loop devices: {mounted.stderr.decode().strip()}")
     yield folder
@@ -36,17 +37,17 @@ def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator
 
 @pytest.fixture
 def writer(small_disk: Path, require: Callable[[bool, str], None]) -> Iterator[tuple[Path, DiskWriter]]:
-    """A process that writes to the small disk, and its group."""
+    """A cgroup, and a process in it that writes to the small disk."""
     problem = capabilities.unsupported_reason(["ioController"])
     require(not problem, f"the io controller of cgroup v2: {problem}")
     root = Path("/sys/fs/cgroup")
-    before = "io" in (root / "cgroup.subtree_control").read_text().split()
+    was_enabled = "io" in (root / "cgroup.subtree_control").read_text().split()
     (root / "cgroup.subtree_control").write_text("+io")
     group = root / f"raftchaos-test-{os.getpid()}"
     group.mkdir()
-    made = DiskWriter(group, small_disk / "theirs")
-    yield group, made
-    made.close()
+    disk_writer = DiskWriter(group, small_disk / "theirs")
+    yield group, disk_writer
+    disk_writer.close()
     group.rmdir()
-    if not before:
+    if not was_enabled:
         (root / "cgroup.subtree_control").write_text("-io")

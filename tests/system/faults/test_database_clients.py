@@ -1,4 +1,4 @@
-"""A client reports the same for an injected error as for the true one, and hears the same of its server's state."""
+"""Tests that database clients see the same errors and server state for an injected error as for a real one."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ from tests.support.services import real_servers
 from tests.support.tls.server_certificates import write_certificate
 
 
-def outcome(do: Callable[..., Any], *arguments: Any) -> Any:
-    """What a client returns, or the class and the words of its error."""
+def outcome(call: Callable[..., Any], *arguments: Any) -> Any:
+    """Return the result of a client call, or the class and first line of its error."""
     try:
-        return do(*arguments)
+        return call(*arguments)
     except (redis.RedisError, psycopg.Error, asyncpg.PostgresError, pymysql.Error) as error:
         return type(error), str(error).splitlines()[0]
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Callable[..., str]:
-    """Runs a script with ioredis and node-postgres, and returns what it prints."""
+    """A function that runs a script with ioredis and node-postgres, and returns its output."""
     folder = tmp_path_factory.mktemp("node")
     require(shutil.which("npm") is not None, "npm")
     install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, "ioredis@6", "pg@8"]
-    done = subprocess.run(install, capture_output=True, text=True, timeout=100)
-    require(done.returncode == 0, f"ioredis and pg from npm: {done.stderr[-500:]}")
+    process = subprocess.run(install, capture_output=True, text=True, timeout=100)
+    require(process.returncode == 0, f"ioredis and pg from npm: {process.stderr[-500:]}")
 
     def run(script: str, port: int) -> str:
-        whole = f"(async () => {{ const port = {port}; {script}; process.exit(0) }})()"
-        return subprocess.run(["node", "-e", whole], cwd=folder, capture_output=True, text=True, timeout=60).stdout
+        program = f"(async () => {{ const port = {port}; {script}; process.exit(0) }})()"
+        return subprocess.run(["node", "-e", program], cwd=folder, capture_output=True, text=True, timeout=60).stdout
 
     return run
 
@@ -61,11 +61,14 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 # ---- Redis
 
-STATES: dict[str, Callable[[redis.Redis], Any]] = {
+ERROR_STATES: dict[str, Callable[[redis.Redis], Any]] = {
     "READONLY": lambda server: server.replicaof("127.0.0.1", free_port()),
     "OOM": lambda server: server.config_set("maxmemory", 1),
     "NOREPLICAS": lambda server: server.config_set("min-replicas-to-write", 1),
-    "MASTERDOWN": lambda server: [server.config_set("replica-serve-stale-data", "no"), STATES["READONLY"](server)],
+    "MASTERDOWN": lambda server: [
+        server.config_set("replica-serve-stale-data", "no"),
+        ERROR_STATES["READONLY"](server),
+    ],
 }
 COMMANDS = ("GET a", "SET a 1", "DEL b", "EXPIRE b 9", "LPOP b", "PING", "ECHO a", "DBSIZE", "SLOWLOG LEN", "SELECT 0")
 IOREDIS = """const client = new (require("ioredis"))({port, enableReadyCheck: false});
@@ -74,29 +77,29 @@ IOREDIS = """const client = new (require("ioredis"))({port, enableReadyCheck: fa
     console.log(await client.multi().set("a", 1).exec().catch((error) => error.message))"""
 
 
-@pytest.mark.parametrize("error", STATES)
+@pytest.mark.parametrize("error", ERROR_STATES)
 def test_redis(raftchaos: Chaos, tmp_path: Path, node: Callable[..., str], error: str) -> None:
-    """The state begins within a transaction."""
+    """The error state begins in the middle of a transaction."""
 
-    def seen(port: int, begin: Callable[[], Any], protocol: int) -> list[Any]:
+    def observe(port: int, begin: Callable[[], Any], protocol: int) -> list[Any]:
         with redis.Redis(
             port=port, retry=Retry(NoBackoff(), 0), protocol=protocol, single_connection_client=True
-        ) as one:
-            one.execute_command("MULTI")
-            one.execute_command("SET a 1")
+        ) as client:
+            client.execute_command("MULTI")
+            client.execute_command("SET a 1")
             begin()
-            found = [outcome(one.execute_command, command) for command in ("EXEC", *COMMANDS)]
-            return [*found, one.info()["role"], one.role()[0], node(IOREDIS, port)]
+            outcomes = [outcome(client.execute_command, command) for command in ("EXEC", *COMMANDS)]
+            return [*outcomes, client.info()["role"], client.role()[0], node(IOREDIS, port)]
 
     with (
         real_servers.redis(tmp_path) as port,
         redis.Redis(port=port) as server,
         raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
     ):
-        protocol = 2 + list(STATES).index(error) % 2
+        protocol = 2 + list(ERROR_STATES).index(error) % 2
         with contextlib.ExitStack() as fault:
-            injected = seen(proxy.port, lambda: fault.enter_context(proxy.redis_error(error=error)), protocol)
-        assert injected == seen(port, lambda: STATES[error](server), protocol)
+            injected = observe(proxy.port, lambda: fault.enter_context(proxy.redis_error(error=error)), protocol)
+        assert injected == observe(port, lambda: ERROR_STATES[error](server), protocol)
         assert "EXECABORT" in injected[-1]
 
 
@@ -112,9 +115,9 @@ def test_a_busy_redis(raftchaos: Chaos, tmp_path: Path) -> None:
             injected = [outcome(client.execute_command, command) for command in (*COMMANDS, "INFO", "UNWATCH")]
         other.sendall(b'EVAL "while true do end" 0\r\n')
         wait_until(lambda: outcome(client.ping) is not True, 30, "the script runs")
-        found = [outcome(client.execute_command, command) for command in (*COMMANDS, "INFO", "UNWATCH")]
+        outcomes = [outcome(client.execute_command, command) for command in (*COMMANDS, "INFO", "UNWATCH")]
         client.script_kill()
-    assert injected == found
+    assert injected == outcomes
 
 
 # ---- PostgreSQL
@@ -122,28 +125,28 @@ def test_a_busy_redis(raftchaos: Chaos, tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def postgres(certificate: dict[str, str]) -> Iterator[int]:
-    """One that offers TLS, and has a user with a password."""
+    """The port of a PostgreSQL server that offers TLS and has a user with a password."""
     with real_servers.postgres(logins="host all app all scram-sha-256", tls=[*map(Path, certificate.values())]) as port:
-        wait_until(lambda: not isinstance(outcome(ask, port, "select 1"), tuple), 60, "it takes connections")
-        ask(port, "create table orders (id int); create user app password 'secret'; select 1")
+        wait_until(lambda: not isinstance(outcome(query, port, "select 1"), tuple), 60, "it takes connections")
+        query(port, "create table orders (id int); create user app password 'secret'; select 1")
         yield port
 
 
-def place(port: int, more: str = "") -> str:
-    return f"host=127.0.0.1 port={port} user=shop dbname=postgres connect_timeout=20 {more}"
+def dsn(port: int, options: str = "") -> str:
+    return f"host=127.0.0.1 port={port} user=shop dbname=postgres connect_timeout=20 {options}"
 
 
-def ask(port: int, text: str, more: str = "") -> Any:
-    with psycopg.connect(place(port, more), autocommit=True) as connection:
-        cursor = connection.execute(text.encode())
+def query(port: int, statement: str, options: str = "") -> Any:
+    with psycopg.connect(dsn(port, options), autocommit=True) as connection:
+        cursor = connection.execute(statement.encode())
         return cursor.fetchall() if cursor.description else None
 
 
-async def ask_asyncpg(port: int, text: str, **more: Any) -> Any:
-    connection = await asyncpg.connect(host="127.0.0.1", port=port, user="shop", database="postgres", **more)
+async def query_asyncpg(port: int, statement: str, **options: Any) -> Any:
+    connection = await asyncpg.connect(host="127.0.0.1", port=port, user="shop", database="postgres", **options)
     try:
         async with connection.transaction():
-            return await connection.fetchval(text)
+            return await connection.fetchval(statement)
     finally:
         await connection.close()
 
@@ -155,27 +158,31 @@ NODE_POSTGRES = """const client = new (require("pg").Client)({
         console.log(await client.query(...query).then((found) => found.rows, (error) => [error.code, error.message]))"""
 
 
-def test_a_postgresql_that_only_reads(raftchaos: Chaos, postgres: int, node: Callable[..., str]) -> None:
-    texts = ("update orders set id = 1", "begin; delete from orders; commit", "select 'update' from orders for update")
-    texts += ("select 'delete'", "show transaction_read_only")
+def test_a_read_only_postgresql(raftchaos: Chaos, postgres: int, node: Callable[..., str]) -> None:
+    statements = (
+        "update orders set id = 1",
+        "begin; delete from orders; commit",
+        "select 'update' from orders for update",
+    )
+    statements += ("select 'delete'", "show transaction_read_only")
 
-    def seen(port: int) -> list[Any]:
-        found = [outcome(ask, port, text) for text in texts]
-        return [*found, outcome(lambda: asyncio.run(ask_asyncpg(port, texts[0]))), node(NODE_POSTGRES, port)]
+    def observe(port: int) -> list[Any]:
+        outcomes = [outcome(query, port, statement) for statement in statements]
+        return [*outcomes, outcome(lambda: asyncio.run(query_asyncpg(port, statements[0]))), node(NODE_POSTGRES, port)]
 
-    with raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy, contextlib.ExitStack() as later:
+    with raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy, contextlib.ExitStack() as cleanup:
         with proxy.postgresql_error(error="25006"):
-            injected = seen(proxy.port)
-            assert ask(proxy.port, "select pg_is_in_recovery()") == [(True,)]
+            injected = observe(proxy.port)
+            assert query(proxy.port, "select pg_is_in_recovery()") == [(True,)]
             with pytest.raises(psycopg.OperationalError, match="server is in hot standby mode"):
-                ask(proxy.port, "select 1", "target_session_attrs=primary")
-            kept = later.enter_context(psycopg.connect(place(proxy.port), autocommit=True))
-            assert kept.info.parameter_status("in_hot_standby") == "on"
-        assert kept.execute("select pg_is_in_recovery()").fetchone() == (False,)
-        assert kept.info.parameter_status("in_hot_standby") == "off"
-        kept.execute("alter user shop set default_transaction_read_only = on")
-        later.callback(kept.execute, "alter user shop reset all")
-        assert injected == seen(postgres)
+                query(proxy.port, "select 1", "target_session_attrs=primary")
+            connection = cleanup.enter_context(psycopg.connect(dsn(proxy.port), autocommit=True))
+            assert connection.info.parameter_status("in_hot_standby") == "on"
+        assert connection.execute("select pg_is_in_recovery()").fetchone() == (False,)
+        assert connection.info.parameter_status("in_hot_standby") == "off"
+        connection.execute("alter user shop set default_transaction_read_only = on")
+        cleanup.callback(connection.execute, "alter user shop reset all")
+        assert injected == observe(postgres)
         assert "25006" in injected[-1]
 
 
@@ -187,16 +194,18 @@ def test_a_postgresql_that_only_reads(raftchaos: Chaos, postgres: int, node: Cal
         ("serialization_failure", "transaction_isolation = 'repeatable read'", True),
     ],
 )
-def test_a_row_that_another_changes(raftchaos: Chaos, postgres: int, error: str, setting: str, commits: bool) -> None:
-    """The error, and what it does to the transaction."""
+def test_a_row_that_another_transaction_changes(
+    raftchaos: Chaos, postgres: int, error: str, setting: str, commits: bool
+) -> None:
+    """Both the error and its effect on the transaction are compared."""
 
-    def seen(meanwhile: Callable[[], Any]) -> list[Any]:
-        with psycopg.connect(place(proxy.port), prepare_threshold=0) as connection:
+    def observe(meanwhile: Callable[[], Any]) -> list[Any]:
+        with psycopg.connect(dsn(proxy.port), prepare_threshold=0) as connection:
             connection.execute(f"set local {setting}".encode(), prepare=False)
             connection.execute("select count(*) from orders")
             meanwhile()
-            found = [outcome(connection.execute, text) for text in (change, "select 1")]
-            return [*found, connection.info.transaction_status]
+            outcomes = [outcome(connection.execute, statement) for statement in (change, "select 1")]
+            return [*outcomes, connection.info.transaction_status]
 
     def other_changes() -> None:
         other.execute(change)
@@ -204,20 +213,20 @@ def test_a_row_that_another_changes(raftchaos: Chaos, postgres: int, error: str,
             other.commit()
 
     change = "update orders set id = 3 where id = 3"
-    ask(postgres, "insert into orders values (3)")
+    query(postgres, "insert into orders values (3)")
     with (
         raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy,
-        psycopg.connect(place(postgres)) as other,
+        psycopg.connect(dsn(postgres)) as other,
     ):
         with contextlib.ExitStack() as fault:
-            injected = seen(lambda: fault.enter_context(proxy.postgresql_error(error=error)))
-        assert injected == seen(other_changes)
+            injected = observe(lambda: fault.enter_context(proxy.postgresql_error(error=error)))
+        assert injected == observe(other_changes)
 
 
 def test_a_commit_that_fails_leaves_nothing(raftchaos: Chaos, postgres: int) -> None:
     with (
         raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy,
-        psycopg.connect(place(proxy.port)) as connection,
+        psycopg.connect(dsn(proxy.port)) as connection,
     ):
         connection.execute("insert into orders values (7)")
         failing = proxy.postgresql_error(error=40001, match={"query": "COMMIT"})
@@ -227,13 +236,13 @@ def test_a_commit_that_fails_leaves_nothing(raftchaos: Chaos, postgres: int) -> 
         assert connection.execute("select * from orders where id = 7").fetchall() == []
 
 
-def test_a_pool_hands_out_dead_connections_as_after_a_true_shutdown(raftchaos: Chaos, postgres: int) -> None:
-    def seen(port: int, shut_down: Callable[[], Any]) -> list[Any]:
+def test_a_pool_hands_out_dead_connections_as_after_a_real_shutdown(raftchaos: Chaos, postgres: int) -> None:
+    def observe(port: int, shut_down: Callable[[], Any]) -> list[Any]:
         def use() -> Any:
             with pool.connection() as connection:
                 return connection.execute("select 1").fetchall()
 
-        with psycopg_pool.ConnectionPool(place(port, "application_name=pool"), min_size=2, open=True) as pool:
+        with psycopg_pool.ConnectionPool(dsn(port, "application_name=pool"), min_size=2, open=True) as pool:
             pool.wait(30)
             shut_down()
             return [outcome(use) for _ in range(3)]
@@ -242,24 +251,25 @@ def test_a_pool_hands_out_dead_connections_as_after_a_true_shutdown(raftchaos: C
         with proxy.postgresql_error(error="57P01"):
             pass
 
-    end = "select pg_terminate_backend(pid, 20000) from pg_stat_activity where application_name = 'pool'"
+    terminate = "select pg_terminate_backend(pid, 20000) from pg_stat_activity where application_name = 'pool'"
     with raftchaos.proxy("db", f"127.0.0.1:{postgres}", tls="refuse") as proxy:
-        assert seen(proxy.port, inject) == seen(postgres, lambda: ask(postgres, end, "sslmode=disable"))
+        assert observe(proxy.port, inject) == observe(postgres, lambda: query(postgres, terminate, "sslmode=disable"))
 
 
 def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[str, str]) -> None:
-    write, upstream = "update orders set id = 1", f"127.0.0.1:{postgres}"
+    write = "update orders set id = 1"
+    upstream = f"127.0.0.1:{postgres}"
     verified = f"user=app password=secret sslmode=verify-ca sslrootcert={certificate['certificate']}"
     with raftchaos.proxy("ended", upstream, tls="starttls", **certificate) as proxy, proxy.postgresql_error():
-        assert ask(proxy.port, "select length(repeat('a', 999999)), repeat('a', 999999)", verified)[0][0] == 999999
-        assert outcome(ask, proxy.port, write, verified)[0] is psycopg.errors.ReadOnlySqlTransaction
+        assert query(proxy.port, "select length(repeat('a', 999999)), repeat('a', 999999)", verified)[0][0] == 999999
+        assert outcome(query, proxy.port, write, verified)[0] is psycopg.errors.ReadOnlySqlTransaction
         with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
-            asyncio.run(ask_asyncpg(proxy.port, write, ssl="require"))
+            asyncio.run(query_asyncpg(proxy.port, write, ssl="require"))
     with raftchaos.proxy("refused", upstream, tls="refuse") as proxy:
-        assert "does not support SSL" in outcome(ask, proxy.port, write, "sslmode=require")[1]
+        assert "does not support SSL" in outcome(query, proxy.port, write, "sslmode=require")[1]
     with (
         raftchaos.proxy("passed", upstream) as proxy,
-        psycopg.connect(place(proxy.port, "sslmode=require"), autocommit=True) as connection,
+        psycopg.connect(dsn(proxy.port, "sslmode=require"), autocommit=True) as connection,
         pytest.warns(UntouchedFault, match="could not touch 1 connection with TLS"),
         proxy.postgresql_error(),
     ):
@@ -270,13 +280,16 @@ def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[st
 
 
 def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) -> None:
-    """Through TLS that the proxy ends."""
+    """The proxy terminates TLS in this test."""
 
-    def seen(port: int, **tls: Any) -> list[Any]:
+    def observe(port: int, **tls: Any) -> list[Any]:
         with pymysql.connect(host="127.0.0.1", port=port, user="app", password="secret", **tls) as connection:
             cursor = connection.cursor()
-            texts = ("insert into shop.orders values (1)", "select @@read_only", "show variables like 'read_only'")
-            return [outcome(lambda text=text: (cursor.execute(text), cursor.fetchall())) for text in texts]
+            statements = ("insert into shop.orders values (1)", "select @@read_only", "show variables like 'read_only'")
+            return [
+                outcome(lambda statement=statement: (cursor.execute(statement), cursor.fetchall()))
+                for statement in statements
+            ]
 
     with (
         real_servers.mariadb(tmp_path) as port,
@@ -288,15 +301,15 @@ def test_mariadb(raftchaos: Chaos, tmp_path: Path, certificate: dict[str, str]) 
         root.query("grant all on shop.* to app@localhost identified by 'secret'")
         tls = {"ssl_ca": certificate["certificate"], "ssl_verify_cert": True}
         with proxy.mysql_error(error=1290):
-            injected = seen(proxy.port, **tls)
+            injected = observe(proxy.port, **tls)
         with proxy.mysql_error(error=1040):
-            assert outcome(lambda: seen(proxy.port, **tls))[1] == "(1040, 'Too many connections')"
+            assert outcome(lambda: observe(proxy.port, **tls))[1] == "(1040, 'Too many connections')"
         with proxy.mysql_error(error=1205):
-            waited = seen(proxy.port)[0]
+            lock_timeout = observe(proxy.port)[0]
         root.query("set global innodb_lock_wait_timeout = 0")
         root.begin()
         root.query("select * from shop.orders for update")
-        assert waited == seen(port)[0]
+        assert lock_timeout == observe(port)[0]
         root.commit()
         root.query("set global read_only = on")
-        assert injected == seen(port) == seen(proxy.port, ssl_disabled=True)
+        assert injected == observe(port) == observe(proxy.port, ssl_disabled=True)

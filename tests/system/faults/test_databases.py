@@ -1,4 +1,4 @@
-"""Errors that databases speak, as real clients of real servers get them."""
+"""Tests of injected database errors, as real clients of real servers receive them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.services.real_servers import redis as redis_server
 
 @pytest.fixture
 def cache(raftchaos: Chaos, tmp_path: Path) -> Iterator[tuple[Proxy, redis.Redis]]:
-    """A proxy in front of Redis, and a client behind it that tries once."""
+    """A proxy in front of Redis, and a client of the proxy that does not retry."""
     with (
         redis_server(tmp_path) as port,
         raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
@@ -29,7 +29,7 @@ def cache(raftchaos: Chaos, tmp_path: Path) -> Iterator[tuple[Proxy, redis.Redis
 
 
 def test_a_demoted_redis(cache: tuple[Proxy, redis.Redis]) -> None:
-    """Connections that were open before get the errors, too, and go on afterwards."""
+    """Connections that were already open get the errors too, and keep working afterwards."""
     proxy, client = cache
     client.set("stock", 3)
     with proxy.redis_error() as fault:
@@ -44,35 +44,35 @@ def test_a_demoted_redis(cache: tuple[Proxy, redis.Redis]) -> None:
 
 @pytest.fixture
 def database(raftchaos: Chaos) -> Iterator[tuple[Proxy, str]]:
-    """A proxy in front of PostgreSQL, and how to connect to it."""
+    """A proxy in front of PostgreSQL, and its connection string."""
     with postgres() as port, raftchaos.proxy("orders", f"127.0.0.1:{port}") as proxy:
         yield proxy, f"host=127.0.0.1 port={proxy.port} user=shop dbname=postgres connect_timeout=20"
 
 
 def test_a_demoted_postgresql(database: tuple[Proxy, str]) -> None:
-    """Whatever a client has prepared before, and in transactions and pipelines."""
-    proxy, place = database
-    with psycopg.connect(place, autocommit=True, prepare_threshold=0) as connection:
+    """The error also hits statements prepared earlier, transactions and pipelines."""
+    proxy, dsn = database
+    with psycopg.connect(dsn, autocommit=True, prepare_threshold=0) as connection:
         connection.execute("create table orders (id int primary key, state text)")
-        add = "insert into orders values (%s, %s)"
-        connection.execute(add, (1, "new"))
+        insert = "insert into orders values (%s, %s)"
+        connection.execute(insert, (1, "new"))
         with proxy.postgresql_error() as fault:
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction, match="cannot execute INSERT in a read-only"):
-                connection.execute(add, (2, "new"))
+                connection.execute(insert, (2, "new"))
             assert connection.execute("select count(*) from orders").fetchone() == (1,)
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), connection.transaction():
                 connection.execute("update orders set state = 'paid'")
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), connection.cursor() as cursor:
-                cursor.executemany(add, [(2, "new"), (3, "new")])  # a pipeline
+                cursor.executemany(insert, [(2, "new"), (3, "new")])  # a pipeline
             assert fault.touched == 3
-        connection.execute(add, (4, "new"))
+        connection.execute(insert, (4, "new"))
         assert connection.execute("select state, id from orders order by id").fetchall() == [("new", 1), ("new", 4)]
 
 
 def test_a_postgresql_that_shuts_down(database: tuple[Proxy, str]) -> None:
-    """Idle sessions end, and new ones are refused with the true reason."""
-    proxy, place = database
-    with psycopg.connect(place, autocommit=True) as connection:
+    """Idle sessions end, and new ones are refused with the server's real message."""
+    proxy, dsn = database
+    with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute("select 1")
         with proxy.postgresql_error(error="admin_shutdown"), pytest.raises(psycopg.errors.AdminShutdown):
             connection.execute("select 1")
@@ -80,12 +80,12 @@ def test_a_postgresql_that_shuts_down(database: tuple[Proxy, str]) -> None:
         proxy.postgresql_error(error="too_many_connections"),
         pytest.raises(psycopg.OperationalError, match="sorry, too many clients already"),
     ):
-        psycopg.connect(place)
-    psycopg.connect(place).close()
+        psycopg.connect(dsn)
+    psycopg.connect(dsn).close()
 
 
 def test_a_demoted_mariadb(raftchaos: Chaos, tmp_path: Path) -> None:
-    """A deadlock undoes the transaction, as at the server."""
+    """An injected deadlock rolls back the transaction, as a real one does."""
     with (
         mariadb(tmp_path) as port,
         raftchaos.proxy("shop", f"127.0.0.1:{port}") as proxy,

@@ -1,4 +1,4 @@
-"""`raftchaos exec`: real clients, unchanged, whose provider speaks HTTPS and fails by what it answers."""
+"""Tests of `raftchaos exec` with real, unmodified clients whose HTTPS provider returns injected failures."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 
-NAME = socket.gethostname()
-"""The one name that this machine finds and that is not `localhost`."""
+HOSTNAME = socket.gethostname()
+"""The only name other than `localhost` that this machine is sure to resolve."""
 PORT = free_port()
-URL = f"https://{NAME}:{PORT}/charges"
+URL = f"https://{HOSTNAME}:{PORT}/charges"
 PROJECT = Path(__file__).parents[3]
 OTHER_USER = 65_432
-LATE = 0.7
+LATENCY_SECONDS = 0.7
 CHARGES = f"<Charges>{'x' * 80}</Charges>"
-"""Clients of S3 take only XML."""
+"""The response body. It is XML because S3 clients accept nothing else."""
 
 PYTHON = """
 import sys
@@ -81,11 +81,11 @@ AXIOS = f"""{NODE}
 loop(() => require("axios").get("{URL}", {{validateStatus: () => true}}).then(answer => answer.status))"""
 CURL = f"while read -r _; do said=$(curl -s -o /dev/null -w '%{{http_code}}' {URL}) && echo $said || echo error; done"
 GO = f"""while read -r _; do
-  case "$(kubectl --token=any --server=https://{NAME}:{PORT} get --raw /charges 2>&1)" in
+  case "$(kubectl --token=any --server=https://{HOSTNAME}:{PORT} get --raw /charges 2>&1)" in
     "{CHARGES}") echo 200;; *ServiceUnavailable*) echo 503;; *TooManyRequests*) echo 429;; *) echo error;;
   esac
 done"""
-"""kubectl is a program in Go that everybody has."""
+"""kubectl serves as a widely available client written in Go."""
 JAVA = f"""
 import java.net.http.*;
 class Client {{
@@ -102,8 +102,8 @@ class Client {{
 }}"""
 
 
-class Provider(BaseHTTPRequestHandler):
-    """Answers each charge."""
+class ProviderHandler(BaseHTTPRequestHandler):
+    """A handler that responds to every request with `CHARGES`."""
 
     protocol_version = "HTTP/1.1"
 
@@ -114,17 +114,17 @@ class Provider(BaseHTTPRequestHandler):
         self.wfile.write(CHARGES.encode())
 
     def log_message(self, *_: object) -> None:
-        """Quiet."""
+        """Suppress the request log."""
 
 
 @pytest.fixture(scope="module")
 def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Its certificate."""
+    """Run the provider, and yield the file with its certificate."""
     file = tmp_path_factory.mktemp("provider") / "provider.pem"
-    file.write_bytes(b"".join(create_server_certificate([NAME])))
+    file.write_bytes(b"".join(create_server_certificate([HOSTNAME])))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(file)
-    server = ThreadingHTTPServer((socket.gethostbyname(NAME), PORT), Provider)
+    server = ThreadingHTTPServer((socket.gethostbyname(HOSTNAME), PORT), ProviderHandler)
     server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
     thread = threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True)
     thread.start()
@@ -136,34 +136,40 @@ def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, provider: Path) -> Iterator[Cluster]:
-    made = Cluster(tmp_path_factory.mktemp("cluster"), ("--insecure",))  # so that another user may ask it
-    proxy = {"name": "pay", "listen": f"127.1.0.1:{PORT}", "upstream": f"https://{NAME}:{PORT}"}
-    made.start(1, lambda _: [{**proxy, "certificate": "auto", "ca": str(provider)}])
-    yield made
-    made.end()
+    # Another user must be able to call the API.
+    peers = Cluster(tmp_path_factory.mktemp("cluster"), ("--insecure",))
+    proxy = {"name": "pay", "listen": f"127.1.0.1:{PORT}", "upstream": f"https://{HOSTNAME}:{PORT}"}
+    peers.start(1, lambda _: [{**proxy, "certificate": "auto", "ca": str(provider)}])
+    yield peers
+    peers.end()
 
 
-def words(peer: PeerProcess, command: Sequence[str]) -> list[str]:
+def exec_command(peer: PeerProcess, command: Sequence[str]) -> list[str]:
     program = [sys.executable, "-m", "raftchaos.cli.main", "exec", "--peer", f"http://127.0.0.1:{peer.api}"]
     return [*program, "--", *command]
 
 
 class Client:
-    """A program that asks the provider whenever it is told to."""
+    """A program under `raftchaos exec` that calls the provider on request."""
 
     def __init__(self, peer: PeerProcess, command: Sequence[str], user: dict[str, Any]) -> None:
         self.process = subprocess.Popen(
-            words(peer, command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd="/",
-            env={**os.environ, "HOME": "/", "PYTHONPATH": str(PROJECT)}, **user,
-        )  # fmt: skip
+            exec_command(peer, command),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd="/",
+            env={**os.environ, "HOME": "/", "PYTHONPATH": str(PROJECT)},
+            **user,
+        )
 
-    def begin(self) -> None:
+    def send_request(self) -> None:
         assert self.process.stdin is not None
         self.process.stdin.write("\n")
         self.process.stdin.flush()
 
-    def answer(self) -> str:
-        """A status, or `error`."""
+    def read_status(self) -> str:
+        """Return the status that the program received, or `error`."""
         assert self.process.stdout is not None
         return self.process.stdout.readline().strip()
 
@@ -178,8 +184,8 @@ def modules(require: Callable[[bool, str], None]) -> Iterator[Path]:
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, "axios"]
-        done = subprocess.run(install, capture_output=True, text=True, timeout=100)
-        require(done.returncode == 0, f"axios from npm: {done.stderr[-500:]}")
+        process = subprocess.run(install, capture_output=True, text=True, timeout=100)
+        require(process.returncode == 0, f"axios from npm: {process.stderr[-500:]}")
         yield Path(folder, "node_modules")
 
 
@@ -187,7 +193,7 @@ def modules(require: Callable[[bool, str], None]) -> Iterator[Path]:
 def clients(
     request: Any, cluster: Cluster, modules: Path, require: Callable[[bool, str], None]
 ) -> Iterator[dict[str, Client]]:
-    """By name; all as this user, or as one without any rights."""
+    """The clients by name, all running as the current user or all as an unprivileged one."""
     for program in ("curl", "node", "java", "kubectl"):
         require(shutil.which(program) is not None, program)
     for module in CLIENTS:
@@ -196,95 +202,98 @@ def clients(
     if request.param == "another user":
         user = {"user": OTHER_USER, "group": OTHER_USER, "extra_groups": []}
         require(os.geteuid() == 0, "root, to become another user")
-        seen = subprocess.run([sys.executable, "-c", "import raftchaos"], cwd=PROJECT, check=False, **user)
-        require(seen.returncode == 0, "a project folder that all users may read")
+        import_check = subprocess.run([sys.executable, "-c", "import raftchaos"], cwd=PROJECT, check=False, **user)
+        require(import_check.returncode == 0, "a project folder that all users may read")
     java = Path("/tmp") / f"raftchaos-test-{os.getpid()}.java"
     java.write_text(JAVA)
     commands = {name: [sys.executable, "-c", PYTHON + code] for name, code in CLIENTS.items()}
     commands |= {"fetch": ["node", "-e", FETCH], "axios": ["env", f"NODE_PATH={modules}", "node", "-e", AXIOS]}
     commands |= {"curl": ["sh", "-c", CURL], "go": ["sh", "-c", GO], "java": ["java", str(java)]}
-    if user:  # one of each kind shows that no rights are needed
+    if user:  # One client of each kind is enough to show that no privileges are needed.
         commands = {name: commands[name] for name in ("requests", "fetch", "curl")}
-    made = {name: Client(cluster["node-1"], command, user) for name, command in commands.items()}
-    yield made
-    for client in made.values():
+    running = {name: Client(cluster["node-1"], command, user) for name, command in commands.items()}
+    yield running
+    for client in running.values():
         client.close()
     java.unlink()
 
 
-def ask(clients: dict[str, Client]) -> dict[str, str]:
-    """What each got, without the words of errors."""
+def request_all(clients: dict[str, Client]) -> dict[str, str]:
+    """Let every client make a request, and return the statuses without error details."""
     for client in clients.values():
-        client.begin()
-    said = {name: client.answer() for name, client in clients.items()}
-    print(said)
-    return {name: answer.partition(" ")[0] for name, answer in said.items()}
+        client.send_request()
+    outputs = {name: client.read_status() for name, client in clients.items()}
+    print(outputs)
+    return {name: output.partition(" ")[0] for name, output in outputs.items()}
 
 
-def begin(cluster: Cluster, fault: str, seconds: int = 60, **parameters: object) -> str:
+def start_fault(cluster: Cluster, fault: str, seconds: int = 60, **parameters: object) -> str:
     step = {"name": fault, "scenario": fault, "durationSeconds": seconds, "parameters": {"proxy": "pay", **parameters}}
     task = cluster.submit(orchestration("parallel", [step]))
     wait_until(lambda: cluster["node-1"].get("/api/v1/faults/active")["faults"], 20, f"{fault} is active")
     return task
 
 
-def end(cluster: Cluster, task: str) -> dict[str, Any]:
+def cancel_task(cluster: Cluster, task: str) -> dict[str, Any]:
     cluster["node-1"].post(f"/api/v1/tasks/{task}/cancel")
     return cluster.wait_task(task, 20)
 
 
-def test_each_gets_what_its_provider_would_answer(cluster: Cluster, clients: dict[str, Client]) -> None:
-    well = dict.fromkeys(clients, "200")
-    assert ask(clients) == well
+def test_every_client_receives_the_injected_responses(cluster: Cluster, clients: dict[str, Client]) -> None:
+    healthy = dict.fromkeys(clients, "200")
+    assert request_all(clients) == healthy
     for fault, parameters, expected in (
         ("http_error", {"statusCode": 503}, "503"),
         ("http_error", {"statusCode": 429}, "429"),
         ("http_abort", {"afterBytes": 10}, "error"),
-        ("latency", {"latencyMs": LATE * 1000}, "200"),
+        ("latency", {"latencyMs": LATENCY_SECONDS * 1000}, "200"),
     ):
-        task = begin(cluster, fault, **parameters)  # type: ignore[arg-type]
-        since = time.monotonic()
-        assert ask(clients) == dict.fromkeys(clients, expected), fault
-        assert time.monotonic() - since > LATE * (fault == "latency")
-        end(cluster, task)
-    assert ask(clients) == well
+        task = start_fault(cluster, fault, **parameters)  # type: ignore[arg-type]
+        began = time.monotonic()
+        assert request_all(clients) == dict.fromkeys(clients, expected), fault
+        assert time.monotonic() - began > LATENCY_SECONDS * (fault == "latency")
+        cancel_task(cluster, task)
+    assert request_all(clients) == healthy
     (proxy,) = cluster["node-1"].get("/api/v1/proxies")["proxies"]
     assert proxy["stats"]["distrusted"] == 0
     assert proxy["stats"]["requests"] >= 6 * len(clients)
 
 
-def test_a_program_that_pins_reaches_its_provider_and_has_not_survived(cluster: Cluster, provider: Path) -> None:
+def test_a_program_that_pins_the_certificate_reaches_its_provider_and_the_task_is_inconclusive(
+    cluster: Cluster, provider: Path
+) -> None:
     peer = cluster["node-1"]
-    pins = CURL.replace("curl ", f"curl --no-alpn --cacert {provider} ")  # greets as no other client here does
-    clients = {"pins": Client(peer, ["sh", "-c", pins], {}), "other": Client(peer, ["node", "-e", FETCH], {})}
-    assert ask(clients) == {"pins": "error", "other": "200"}
-    assert ask(clients) == {"pins": "200", "other": "200"}
-    task = begin(cluster, "http_error", 5, statusCode=503)
-    assert ask(clients) == {"pins": "200", "other": "503"}
+    # No other client here sends the same TLS hello.
+    pinning_curl = CURL.replace("curl ", f"curl --no-alpn --cacert {provider} ")
+    clients = {"pins": Client(peer, ["sh", "-c", pinning_curl], {}), "other": Client(peer, ["node", "-e", FETCH], {})}
+    assert request_all(clients) == {"pins": "error", "other": "200"}
+    assert request_all(clients) == {"pins": "200", "other": "200"}
+    task = start_fault(cluster, "http_error", 5, statusCode=503)
+    assert request_all(clients) == {"pins": "200", "other": "503"}
     for client in clients.values():
         client.close()
-    ended = cluster.wait_task(task, 20)
-    assert ended["verdict"] == "inconclusive"
-    assert "could not touch 1 connection whose client refused the certificate of the proxy" in ended["reason"]
+    view = cluster.wait_task(task, 20)
+    assert view["verdict"] == "inconclusive"
+    assert "could not touch 1 connection whose client refused the certificate of the proxy" in view["reason"]
     assert "certificate of pay 1 time; connections passed through encrypted: 2" in peer.cli("proxy", "list").stdout
 
 
-def test_it_becomes_the_command(cluster: Cluster, tmp_path: Path) -> None:
-    """With its process id, so that signals reach it, and its exit code. Nothing is left."""
+def test_exec_replaces_itself_with_the_command(cluster: Cluster, tmp_path: Path) -> None:
+    """The command keeps the PID, so that signals reach it, and its exit code is passed on. No files are left."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
-    command = words(cluster["node-1"], ["sh", "-c", "echo $$; exit 7"])
+    command = exec_command(cluster["node-1"], ["sh", "-c", "echo $$; exit 7"])
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
         assert process.communicate(timeout=30)[0] == f"{process.pid}\n"
         assert process.returncode == 7
     assert list(tmp_path.iterdir()) == []
 
 
-def test_it_starts_nothing_that_would_reach_the_real_provider(cluster: Cluster, tmp_path: Path) -> None:
+def test_exec_starts_nothing_that_would_reach_the_real_provider(cluster: Cluster, tmp_path: Path) -> None:
     started = tmp_path / "started"
     forbid = "echo 0 > /proc/sys/user/max_mnt_namespaces"
     command = ["unshare", "--user", "--map-root-user", "sh", "-c", f'{forbid} && exec "$@"', "sh"]
-    command += words(cluster["node-1"], ["touch", str(started)])
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
-    assert done.returncode != 0
-    assert "the command was not started" in done.stderr
+    command += exec_command(cluster["node-1"], ["touch", str(started)])
+    process = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert process.returncode != 0
+    assert "the command was not started" in process.stderr
     assert not started.exists()

@@ -1,4 +1,4 @@
-"""The proxies of a search for weak spots as real clients see them: a shop of HTTP that asks a service of gRPC."""
+"""Tests of the proxies of an exploration with real clients: an HTTP shop that calls a gRPC service."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ SEARCH = parameters(
 
 
 @dataclass
-class World:
-    """Three proxies, in one process; the entry ends TLS."""
+class ProxiedShop:
+    """A shop with three proxies in one process. The entry proxy terminates TLS."""
 
     proxies: ProxySupervisor
     addresses: dict[str, str]
@@ -49,11 +49,11 @@ class World:
     stock: GrpcCartService
 
     async def get(self, **headers: str) -> tuple[int, str]:
-        async with self.session.get(f"https://{self.addresses['shop']}/", headers=headers, ssl=False) as answer:
-            return answer.status, await answer.text()
+        async with self.session.get(f"https://{self.addresses['shop']}/", headers=headers, ssl=False) as response:
+            return response.status, await response.text()
 
-    async def get_with(self, number: int, *faults: int) -> tuple[int, str]:
-        """The ticket is dealt on an open connection, right before its request."""
+    async def get_with_faults(self, number: int, *faults: int) -> tuple[int, str]:
+        """Make a request with these faults. The trial is assigned on an open connection, just before the request."""
         await self.get()
         await self.proxies.exchange_trials(RUN, assignment(faults, first=number))
         return await self.get()
@@ -69,11 +69,12 @@ class World:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[ProxiedShop]:
     async with contextlib.AsyncExitStack() as stack:
         sockets = {name: stack.enter_context(listener()) for name in ("shop", "stock", "cache")}
         addresses = {name: format_address(*sock.getsockname()) for name, sock in sockets.items()}
-        server, stock = grpc.aio.server(), GrpcCartService()
+        server = grpc.aio.server()
+        stock = GrpcCartService()
         server.add_generic_rpc_handlers((stock,))
         ports = {"stock": server.add_insecure_port("127.0.0.1:0")}
         await server.start()
@@ -83,9 +84,9 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         channel = await stack.enter_async_context(grpc.aio.insecure_channel(addresses["stock"]))
 
         async def shop(request: web.BaseRequest) -> web.Response:
-            passed = [("baggage", value) for value in request.headers.getall("baggage", [])]
+            baggage = [("baggage", value) for value in request.headers.getall("baggage", [])]
             try:
-                await channel.unary_unary("/shop.Cart/Echo")(b"q", metadata=passed, timeout=60)
+                await channel.unary_unary("/shop.Cart/Echo")(b"q", metadata=baggage, timeout=60)
             except grpc.aio.AioRpcError as error:
                 return web.Response(status=502, text=error.code().name)
             return web.Response(text="served")
@@ -106,17 +107,20 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             await proxies.inject(FaultSpec(f"{RUN}@{name}", "explore", name, SEARCH, SEED, boot_time() + 120))
         session = await stack.enter_async_context(http_session())
         async with asyncio.timeout(90):
-            yield World(proxies, addresses, session, stock)
+            yield ProxiedShop(proxies, addresses, session, stock)
 
 
-async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world: World) -> None:
-    assert await world.get(baggage=trial_token(99, DOWN)) == (200, "served"), "it comes from outside"
-    assert await world.get_with(1, DOWN) == (502, "UNAVAILABLE")
-    seen = await world.proxies.exchange_trials(RUN, None)
-    assert [(one.trial_number, one.result) for one in seen.outcomes] == [(1, ResponseClass.FAILED)]
-    assert {at.proxy: at.trial_numbers for at in seen.proxies} == {"stock": (1,), "cache": ()}
+async def test_a_trial_affects_one_request_while_others_share_the_channel(world: ProxiedShop) -> None:
+    assert await world.get(baggage=trial_token(99, DOWN)) == (200, "served"), "a trial token from outside is ignored"
+    assert await world.get_with_faults(1, DOWN) == (502, "UNAVAILABLE")
+    report = await world.proxies.exchange_trials(RUN, None)
+    assert [(outcome.trial_number, outcome.result) for outcome in report.outcomes] == [(1, ResponseClass.FAILED)]
+    assert {proxy_report.proxy: proxy_report.trial_numbers for proxy_report in report.proxies} == {
+        "stock": (1,),
+        "cache": (),
+    }
     calls = len(world.stock.calls)
-    slow = asyncio.create_task(world.get_with(2, SLOW))
+    slow = asyncio.create_task(world.get_with_faults(2, SLOW))
     while len(world.stock.calls) < calls + 2:  # noqa: ASYNC110 - the service has no event for it
         await asyncio.sleep(0.01)
     for _ in range(5):
@@ -127,17 +131,17 @@ async def test_a_ticket_harms_one_customer_while_others_share_the_channel(world:
     assert await world.proxies.exchange_trials("another#0", assignment([DOWN])) == TrialReport()
 
 
-async def test_a_turn_ends_by_itself_and_a_new_process_goes_on(world: World) -> None:
+async def test_a_global_fault_expires_and_a_restarted_proxy_process_continues(world: ProxiedShop) -> None:
     assert await world.cache_answers()
-    dealt = time.monotonic()
+    assigned_at = time.monotonic()
     await world.proxies.exchange_trials(RUN, Assignment(global_fault=CACHE))
-    while not await world.cache_answers():  # noqa: ASYNC110 - nobody tells
+    while not await world.cache_answers():  # noqa: ASYNC110 - there is no event for it
         await asyncio.sleep(0.1)
-    assert time.monotonic() - dealt >= limits.TRIAL_LIFETIME - 0.01
+    assert time.monotonic() - assigned_at >= limits.TRIAL_LIFETIME - 0.01
     assert world.proxies.pid is not None
     os.kill(world.proxies.pid, signal.SIGKILL)
     with pytest.raises(ProxyUnavailable):
         await world.proxies.exchange_trials(RUN, None)
-    while not world.proxies.restarts:  # noqa: ASYNC110 - the same
+    while not world.proxies.restarts:  # noqa: ASYNC110 - there is no event for it
         await asyncio.sleep(0.05)
-    assert await world.get_with(3, DOWN) == (502, "UNAVAILABLE")
+    assert await world.get_with_faults(3, DOWN) == (502, "UNAVAILABLE")

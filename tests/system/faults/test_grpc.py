@@ -1,4 +1,4 @@
-"""The fault of gRPC calls as real clients and services of gRPC see it, through a real proxy process."""
+"""Tests of the gRPC fault with real gRPC clients and services, through a real proxy process."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from tests.support.proxy.process_driver import boot_time
 from tests.support.services.grpc_service import GrpcCartService
 from tests.support.tls.server_certificates import write_certificate
 
-SLACK = 1.0  # seconds that a busy machine may add to what is measured
-LARGE = 1024 * 1024
+SLACK_SECONDS = 1.0  # The time that a busy machine may add to a measurement.
+LARGE_MESSAGE_BYTES = 1024 * 1024
 Run = Callable[..., Any]
 
 
 @dataclass
-class World:
+class ProxiedShop:
     """A shop behind a proxy, and a channel to it that stays open."""
 
     process: ProxySupervisor
@@ -64,8 +64,9 @@ class World:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
-    server, shop = grpc.aio.server(), GrpcCartService()
+async def world(tmp_path: Path) -> AsyncIterator[ProxiedShop]:
+    server = grpc.aio.server()
+    shop = GrpcCartService()
     server.add_generic_rpc_handlers((shop,))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -75,68 +76,70 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         address = format_address(*sock.getsockname())
         await process.add_proxy(ProxySpec("shop", address, f"127.0.0.1:{port}"), sock)
         async with grpc.aio.insecure_channel(address, options=[("grpc.use_local_subchannel_pool", 1)]) as channel:
-            yield World(process, shop, channel)
+            yield ProxiedShop(process, shop, channel)
     await process.stop()
     await server.stop(None)
 
 
-async def test_a_status_comes_and_goes_on_an_open_channel(world: World) -> None:
+async def test_a_status_is_injected_and_reverted_on_an_open_channel(world: ProxiedShop) -> None:
     for number in range(50):
         assert await world.echo(b"%d" % number, trace=f"id-{number}") == b"%d" % number
     run = await world.inject(
         status="RESOURCE_EXHAUSTED", message="nothing left: 100%", match={"path": "/shop.Cart/*"}, nameFault=True
     )
-    seen = len(world.shop.calls)
+    earlier_calls = len(world.shop.calls)
     for number in range(20):
         error = await world.status(trace=f"id-{number}")
         assert error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert error.details() == "nothing left: 100%"
         assert ("raftchaos-fault", "grpc") in [*error.trailing_metadata(), *error.initial_metadata()]
         assert await world.echo(path="/shop.Pay/Echo") == b"q"
-    assert world.shop.calls[seen:] == ["/shop.Pay/Echo"] * 20
+    assert world.shop.calls[earlier_calls:] == ["/shop.Pay/Echo"] * 20
     assert (await world.process.revert(run))["calls"] == 20
-    assert await world.echo(b"x" * LARGE, trace="id-1") == b"x" * LARGE
+    assert await world.echo(b"x" * LARGE_MESSAGE_BYTES, trace="id-1") == b"x" * LARGE_MESSAGE_BYTES
     assert (await world.process.stats())["shop"].connections == 1
 
 
-async def test_a_part_of_a_hundred_calls_at_once(world: World) -> None:
+async def test_a_probability_applies_to_each_of_many_concurrent_calls(world: ProxiedShop) -> None:
     await world.echo()
     run = await world.inject(probability=0.5)
 
-    async def one(number: int) -> bool:
+    async def call_fails(number: int) -> bool:
         call = world.channel.unary_unary("/shop.Cart/Echo")(b"%d" % number * 3000, timeout=20)
         code = await call.code()
         assert code in (grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE)
         assert code is not grpc.StatusCode.OK or await call == b"%d" % number * 3000
         return code is not grpc.StatusCode.OK
 
-    failed = sum(await asyncio.gather(*(one(number) for number in range(100))))
+    failed = sum(await asyncio.gather(*(call_fails(number) for number in range(100))))
     effect = await world.process.revert(run)
     assert 25 < failed < 75
     assert (effect["calls"], effect["passed"]) == (failed, 100 - failed)
-    assert sum(await asyncio.gather(*(one(number) for number in range(100)))) == 0
+    assert sum(await asyncio.gather(*(call_fails(number) for number in range(100)))) == 0
 
 
 @pytest.mark.parametrize(("status", "code"), [(None, grpc.StatusCode.INTERNAL), ("ABORTED", grpc.StatusCode.ABORTED)])
-async def test_streams_are_cut_after_so_many_messages(world: World, status: str | None, code: grpc.StatusCode) -> None:
-    given = {} if status is None else {"status": status}
-    run = await world.inject(action="abort", afterMessages=5, match={"path": "*/Count"}, **given)
-    got: list[bytes] = []
+async def test_streams_are_aborted_after_the_configured_number_of_messages(
+    world: ProxiedShop, status: str | None, code: grpc.StatusCode
+) -> None:
+    status_parameter = {} if status is None else {"status": status}
+    run = await world.inject(action="abort", afterMessages=5, match={"path": "*/Count"}, **status_parameter)
+    received: list[bytes] = []
     counting = world.channel.unary_stream("/shop.Cart/Count")(b"1000000", timeout=20)
     with contextlib.suppress(grpc.aio.AioRpcError):
         async for number in counting:
-            got.append(number)  # noqa: PERF401 - it ends with an error
+            received.append(number)  # noqa: PERF401 - it ends with an error
     assert await counting.code() is code
     expected = [b"0", b"1", b"2", b"3", b"4"]
-    assert got == (expected if status else expected[: len(got)]), "a reset may overtake what was not read yet"
+    assert received == (expected if status else expected[: len(received)]), "a reset may overtake what was not read yet"
     await asyncio.wait_for(world.shop.counted.wait(), 10)
-    assert await world.echo(b"y" * LARGE) == b"y" * LARGE
+    assert await world.echo(b"y" * LARGE_MESSAGE_BYTES) == b"y" * LARGE_MESSAGE_BYTES
     assert (await world.process.revert(run))["calls"] == 1
-    whole = [int(number) async for number in world.channel.unary_stream("/shop.Cart/Count")(b"100", timeout=20)]
-    assert whole == list(range(100))
+    all_numbers = [int(number) async for number in world.channel.unary_stream("/shop.Cart/Count")(b"100", timeout=20)]
+    assert all_numbers == list(range(100))
 
 
-async def test_an_open_stream_of_both_ways_is_cut(world: World) -> None:
+async def test_an_open_bidirectional_stream_is_aborted(world: ProxiedShop) -> None:
     chat = world.channel.stream_stream("/shop.Cart/Chat")(timeout=20)
     for number in range(20):
         await chat.write(b"%d" % number)
@@ -157,7 +160,7 @@ async def test_an_open_stream_of_both_ways_is_cut(world: World) -> None:
 
 
 @pytest.mark.parametrize("direction", ["downstream", "upstream"])
-async def test_messages_are_late_and_other_calls_are_not(world: World, direction: str) -> None:
+async def test_matching_messages_are_delayed_and_other_calls_are_not(world: ProxiedShop, direction: str) -> None:
     await world.echo()
     run = await world.inject(action="delay", delayMs=700, match={"path": "/slow/*"}, direction=direction)
     begin = time.monotonic()
@@ -166,34 +169,36 @@ async def test_messages_are_late_and_other_calls_are_not(world: World, direction
         assert await world.echo(b"z" * size, path=path) == b"z" * size
         return time.monotonic() - begin
 
-    times = await asyncio.gather(timed("/slow/Echo", 10), timed("/slow/Echo", LARGE), timed("/shop/Echo", 10))
-    assert 0.7 <= times[0] < 0.7 + SLACK
+    times = await asyncio.gather(
+        timed("/slow/Echo", 10), timed("/slow/Echo", LARGE_MESSAGE_BYTES), timed("/shop/Echo", 10)
+    )
+    assert 0.7 <= times[0] < 0.7 + SLACK_SECONDS
     assert times[1] >= 0.7
     assert times[2] < min(times[:2])
     effect = await world.process.revert(run)
     assert (effect["messages"], effect["delayedMs"]) == (2, 1400)
     begin = time.monotonic()
-    assert await timed("/slow/Echo", LARGE) < 0.7
+    assert await timed("/slow/Echo", LARGE_MESSAGE_BYTES) < 0.7
 
 
-async def test_what_a_delay_holds_goes_on_when_the_fault_ends(world: World) -> None:
+async def test_delayed_messages_are_released_when_the_fault_ends(world: ProxiedShop) -> None:
     run = await world.inject(action="delay", delayMs=60_000)
     waiting = asyncio.ensure_future(world.echo(b"held" * 1000))
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(asyncio.shield(waiting), 0.5)
-    given_up = world.channel.unary_unary("/shop.Cart/Echo")(b"x" * 1000)
+    cancelled = world.channel.unary_unary("/shop.Cart/Echo")(b"x" * 1000)
     await asyncio.sleep(0)
-    given_up.cancel()
+    cancelled.cancel()
     await world.process.revert(run)
     assert await asyncio.wait_for(waiting, 10) == b"held" * 1000
     with contextlib.suppress(asyncio.CancelledError):
-        await given_up
+        await cancelled
     assert await world.echo() == b"q"
 
 
 @pytest.fixture
 def files(tmp_path: Path) -> tuple[str, bytes, bytes]:
-    """The path of a certificate of `localhost`, its content, and its key."""
+    """The path of a certificate for `localhost`, its content, and its key."""
     certificate, key = write_certificate(tmp_path, "localhost")
     return certificate, Path(certificate).read_bytes(), Path(key).read_bytes()
 

@@ -1,6 +1,7 @@
-"""The disk under the undo journal hangs or is read-only: what is on goes off in time, and is written down later.
+"""Tests that faults are reverted in time, and recorded later, if the undo journal's disk hangs or is read-only.
 
-A real file system on a loop device, frozen as a snapshot or a dead SAN freezes it; a real reaper, and no peer.
+The tests use a real file system on a loop device, frozen as a snapshot or a dead SAN would freeze it. They run a real
+reaper but no peer.
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import boot_clock
 from raftchaos.faults.reaper.pid_watch import process_start_time, read_stat
 
-BOUND = limits.REVERT_BUDGET + 1.0
-"""Within `REVERT_BUDGET` of the end of a lease everything is off; the machine may be busy."""
+REVERT_BOUND_SECONDS = limits.REVERT_BUDGET + 1.0
+"""Everything is reverted within `REVERT_BUDGET` of the lease's end. The extra second allows for a busy machine."""
 
-MAIN = """
+MAIN_SCRIPT = """
 import sys, time
 from pathlib import Path
 from raftchaos.faults.journal.store import UndoJournal
@@ -40,40 +41,41 @@ if sys.stdin.readline() == "inject\\n":
     journal.record_open("next/1/0/a/1", "continuous", [])
 time.sleep(600)
 """
-"""A main that does nothing, or begins an injection whose record it cannot write."""
+"""A main process that is idle, or begins an injection whose record it cannot write."""
 
 
-def until(condition: Callable[[], object], what: str, seconds: float = 30) -> None:
-    end = time.monotonic() + seconds
+def until(condition: Callable[[], object], description: str, seconds: float = 30) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
+        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
         time.sleep(0.01)
 
 
-class Stage:
-    """A file system of its own, an undo journal on it, and victims that stand still by an open record."""
+class FailingDisk:
+    """A dedicated file system with an undo journal on it, and victim processes that have open undo records."""
 
     def __init__(self, disk: Path) -> None:
-        self.disk, self.frozen = disk, False
+        self.disk = disk
+        self.frozen = False
         self.data_dir = self.disk / "data"
         self.journal = UndoJournal(self.data_dir)
         self.children: list[subprocess.Popen[str]] = []
 
     def pause(self, run: str) -> int:
-        """A process that stands still, as `process_pause` leaves it."""
+        """Start a process, pause it as `process_pause` would, and return its PID."""
         victim = self._child(["sleep", "600"])
         step = {"do": "processes.resume", "pid": victim.pid, "start": process_start_time(victim.pid), "fault": 0}
         with self.journal.lock(5):
             self.journal.record_open(run, "continuous", [step])
         victim.send_signal(signal.SIGSTOP)
-        until(lambda: self.stands(victim.pid), "it stands")
+        until(lambda: self.is_paused(victim.pid), "the victim is paused")
         return victim.pid
 
     def limit(self, run: str) -> int:
-        """A process that may open few files, as `file_descriptors` leaves it."""
+        """Start a process, lower its descriptor limit as `file_descriptors` would, and return its PID."""
         pid = self._child(["sleep", "600"]).pid
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (100, 200))
-        note = self.data_dir / f"lowered-{pid}"
+        marker_file = self.data_dir / f"lowered-{pid}"
         step = {
             "do": "resources.restore_files",
             "pid": pid,
@@ -82,24 +84,24 @@ class Stage:
             "soft": 100,
         }
         with self.journal.lock(5):
-            self.journal.record_open(run, "continuous", [{**step, "lowered": str(note)}])
-        note.write_text("10\n")
+            self.journal.record_open(run, "continuous", [{**step, "lowered": str(marker_file)}])
+        marker_file.write_text("10\n")
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (10, 200))
         return pid
 
     @staticmethod
-    def stands(pid: int) -> bool:
+    def is_paused(pid: int) -> bool:
         stat = read_stat(pid)
         return stat is not None and stat.state == "T"
 
     def main(self) -> subprocess.Popen[str]:
-        main = self._child([sys.executable, "-c", MAIN, str(self.data_dir)])
+        main = self._child([sys.executable, "-c", MAIN_SCRIPT, str(self.data_dir)])
         assert main.stdout is not None
         assert main.stdout.readline() == "there\n"
         return main
 
     def inject(self, main: subprocess.Popen[str]) -> None:
-        """Let it begin: it waits for the disk then."""
+        """Let the main process begin an injection, which then blocks on the disk."""
         assert main.stdin is not None
         assert main.stdout is not None
         main.stdin.write("inject\n")
@@ -131,8 +133,8 @@ class Stage:
             subprocess.run(["fsfreeze", "-u", self.disk], check=True)
             self.frozen = False
 
-    def by(self) -> list[str]:
-        """Who has marked each record as done."""
+    def reverted_by(self) -> list[str]:
+        """Return which component marked each record as done."""
         return [record.reverted_by for record in self.journal.records().values()]
 
     def close(self) -> None:
@@ -141,115 +143,119 @@ class Stage:
             child.kill()
             child.communicate()
         self.journal.close()
-        until(lambda: not self._anybody(), "whoever writes down by himself is through")
+        until(lambda: not self._is_in_use(), "all background writers have exited")
 
-    def _anybody(self) -> bool:
-        """Whether a process has been told to work there."""
-        words = str(self.data_dir).encode()
-        for found in Path("/proc").glob("[0-9]*/cmdline"):
+    def _is_in_use(self) -> bool:
+        """Return whether any process has the data directory on its command line."""
+        data_dir = str(self.data_dir).encode()
+        for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
             with contextlib.suppress(OSError):
-                if words in found.read_bytes():
+                if data_dir in cmdline.read_bytes():
                     return True
         return False
 
 
 @pytest.fixture
-def stage(small_disk: Path) -> Iterator[Stage]:
-    made = Stage(small_disk)
-    with contextlib.closing(made):
-        yield made
+def stage(small_disk: Path) -> Iterator[FailingDisk]:
+    disk = FailingDisk(small_disk)
+    with contextlib.closing(disk):
+        yield disk
 
 
-def test_what_is_on_ends_with_its_lease_while_the_disk_hangs(stage: Stage) -> None:
+def test_faults_end_with_their_lease_while_the_disk_hangs(stage: FailingDisk) -> None:
     main = stage.main()
     stage.reaper(main, lease=4)
-    until((stage.data_dir / "reaper.sock").exists, "the reaper stands")
+    until((stage.data_dir / "reaper.sock").exists, "the reaper is running")
     victims = [stage.pause(f"t/1/{number}/a/1") for number in range(3)]
     time.sleep(0.5)  # the reaper reads ahead several times a second
     stage.fail("hangs")
-    until(lambda: not any(map(stage.stands, victims)), "they run", 4 + BOUND)
-    assert stage.by() == ["", "", ""], "nothing can be written"
+    until(lambda: not any(map(stage.is_paused, victims)), "they run", 4 + REVERT_BOUND_SECONDS)
+    assert stage.reverted_by() == ["", "", ""], "nothing can be written"
     stage.thaw()
-    until(lambda: stage.by() == ["reaper"] * 3, "it is written down")
+    until(lambda: stage.reverted_by() == ["reaper"] * 3, "the revert is recorded")
     assert stage.journal.epoch == 1
     assert main.poll() is None
     assert [record.effects for record in stage.journal.records().values()] == [({"signalled": 1, "touched": 1},)] * 3
 
 
-def test_a_limit_whose_note_cannot_be_removed_holds_up_no_other(stage: Stage) -> None:
+def test_a_limit_whose_marker_file_cannot_be_removed_blocks_no_other(stage: FailingDisk) -> None:
     main = stage.main()
     stage.reaper(main, lease=4)
-    until((stage.data_dir / "reaper.sock").exists, "the reaper stands")
+    until((stage.data_dir / "reaper.sock").exists, "the reaper is running")
     victims = [stage.limit(f"t/1/{number}/a/1") for number in range(2)]
     time.sleep(0.5)  # the reaper reads ahead several times a second
     stage.fail("hangs")
     files = resource.RLIMIT_NOFILE
-    until(lambda: all(resource.prlimit(pid, files)[0] == 100 for pid in victims), "they may open files", 4 + BOUND)
+    until(
+        lambda: all(resource.prlimit(pid, files)[0] == 100 for pid in victims),
+        "they may open files",
+        4 + REVERT_BOUND_SECONDS,
+    )
 
 
-def test_a_main_that_holds_the_journal_and_waits_for_the_disk_holds_up_nothing(stage: Stage) -> None:
+def test_a_main_process_that_holds_the_lock_and_waits_for_the_disk_blocks_no_revert(stage: FailingDisk) -> None:
     main = stage.main()
     stage.reaper(main, lease=4)
-    until((stage.data_dir / "reaper.sock").exists, "the reaper stands")
+    until((stage.data_dir / "reaper.sock").exists, "the reaper is running")
     victim = stage.pause("t/1/0/a/1")
     time.sleep(0.5)
     stage.fail("hangs")
     stage.inject(main)
-    until(lambda: not stage.stands(victim), "it runs", 4 + BOUND)
+    until(lambda: not stage.is_paused(victim), "it runs", 4 + REVERT_BOUND_SECONDS)
     stage.thaw()
-    until(lambda: "" not in stage.by(), "it is written down")
+    until(lambda: "" not in stage.reverted_by(), "the revert is recorded")
     assert main.wait(30) == -signal.SIGKILL
 
 
 @pytest.mark.parametrize("how", ["hangs", "is read-only"])
-def test_what_a_killed_peer_left_goes_off_at_the_next_start(stage: Stage, how: str) -> None:
+def test_the_faults_of_a_killed_peer_are_reverted_at_the_next_start(stage: FailingDisk, how: str) -> None:
     main = stage.main()
     reaper = stage.reaper(main, lease=60)
-    until((stage.data_dir / "reaper.sock").exists, "the reaper stands")
+    until((stage.data_dir / "reaper.sock").exists, "the reaper is running")
     victim = stage.pause("t/1/0/a/1")
     for killed in (reaper, main):
         killed.kill()
         killed.wait()
     stage.fail(how)
     stage.reaper(stage.main(), lease=0)
-    until(lambda: not stage.stands(victim), "it runs", 20)
+    until(lambda: not stage.is_paused(victim), "it runs", 20)
 
 
-def test_a_peer_that_was_killed_and_waits_for_the_disk_keeps_nothing_on(stage: Stage, tmp_path: Path) -> None:
-    """It holds its data directory, so that the next start is refused; and yet that one reverts."""
+def test_a_killed_peer_that_waits_for_the_disk_leaves_no_fault_active(stage: FailingDisk, tmp_path: Path) -> None:
+    """The killed peer still holds its data directory, so the next start is refused, but that start still reverts."""
     main = stage.main()
     reaper = stage.reaper(main, lease=60)
-    until((stage.data_dir / "reaper.sock").exists, "the reaper stands")
+    until((stage.data_dir / "reaper.sock").exists, "the reaper is running")
     victim = stage.pause("t/1/0/a/1")
-    held = DataDirectory(stage.data_dir)  # by this process, in the place of main
+    held = DataDirectory(stage.data_dir)  # This process holds it in place of the main process.
     stage.fail("hangs")
     stage.inject(main)
     reaper.kill()
     reaper.wait()
     main.kill()
-    words = ("-m", "raftchaos.cli.main", "peer", "--data-dir", str(stage.data_dir), "--name", "a")
-    with (tmp_path / "said").open("w") as said:  # no pipe: the reaper that it starts has it, too
-        subprocess.run([sys.executable, *words], stderr=said, timeout=60, check=False)
+    arguments = ("-m", "raftchaos.cli.main", "peer", "--data-dir", str(stage.data_dir), "--name", "a")
+    with (tmp_path / "said").open("w") as stderr:  # A pipe would not close, because the reaper inherits it.
+        subprocess.run([sys.executable, *arguments], stderr=stderr, timeout=60, check=False)
     assert "in use by another peer" in (tmp_path / "said").read_text()
-    until(lambda: not stage.stands(victim), "it runs", 20)
+    until(lambda: not stage.is_paused(victim), "it runs", 20)
     held.close()
     stage.thaw()
-    until(lambda: "" not in stage.by(), "it is written down")
+    until(lambda: "" not in stage.reverted_by(), "the revert is recorded")
 
 
 @pytest.mark.parametrize("how", ["hangs", "is read-only"])
-def test_a_person_takes_back_and_is_told_what_is_not_written(stage: Stage, how: str) -> None:
+def test_a_manual_revert_works_and_reports_what_was_not_recorded(stage: FailingDisk, how: str) -> None:
     victim = stage.pause("t/1/0/a/1")
     stage.fail(how)
     began = time.monotonic()
     reverted = revert_all(stage.data_dir)
-    assert not stage.stands(victim)
-    assert time.monotonic() - began < 20, "nobody waits for the disk"
+    assert not stage.is_paused(victim)
+    assert time.monotonic() - began < 20, "the revert does not wait for the disk"
     assert reverted.reverted == ()
     assert reverted.problem_by_run["t/1/0/a/1"].startswith("the run was reverted")
     if how == "hangs":
         stage.thaw()
-        until(lambda: stage.by() == ["command"], "it is written down")
+        until(lambda: stage.reverted_by() == ["command"], "the revert is recorded")
     else:
         with pytest.raises(RaftchaosError, match="Read-only"), stage.journal.lock(5):
             stage.journal.mark_done("t/1/0/a/1", (), "main")

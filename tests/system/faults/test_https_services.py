@@ -1,4 +1,4 @@
-"""A real peer before a service that speaks only HTTP/2 and wants a client certificate, with clients of HTTP/1.1."""
+"""Tests of HTTP/1.1 clients through a real peer to a service that requires HTTP/2 and a client certificate."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.tls.server_certificates import write_certificate
 
-SERVICE = """
+SERVICE_SCRIPT = """
 const read = file => require("fs").readFileSync(file), [own, client] = process.argv.slice(1).map(read)
 const server = require("http2").createSecureServer({key: own, cert: own, ca: client, requestCert: true})
 server.on("stream", (stream, head) => {
@@ -40,42 +40,50 @@ server.on("stream", (stream, head) => {
 })
 server.listen(0, "127.0.0.1", () => console.log(server.address().port))
 """
-LISTEN = free_port()
+PROXY_PORT = free_port()
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Iterator[Cluster]:
     require(shutil.which("node") is not None, "node")
     folder = tmp_path_factory.mktemp("https")
-    own, client = folder / "own.pem", folder / "client.pem"
-    write_atomically(own, b"".join(create_server_certificate(["localhost"])))
+    server_certificate = folder / "own.pem"
+    client = folder / "client.pem"
+    write_atomically(server_certificate, b"".join(create_server_certificate(["localhost"])))
     write_atomically(client, b"".join(Path(file).read_bytes() for file in write_certificate(folder, "shop")))
-    with subprocess.Popen(["node", "-e", SERVICE, own, client], stdout=subprocess.PIPE, text=True) as node:
+    with subprocess.Popen(
+        ["node", "-e", SERVICE_SCRIPT, server_certificate, client], stdout=subprocess.PIPE, text=True
+    ) as node:
         assert node.stdout is not None
-        made = Cluster(tmp_path_factory.mktemp("cluster"), ("--log-level", "debug"))
+        peers = Cluster(tmp_path_factory.mktemp("cluster"), ("--log-level", "debug"))
         try:
-            proxy = {"name": "pay", "listen": f"127.0.0.1:{LISTEN}", "ca": str(own), "clientCertificate": str(client)}
-            made.start(1, lambda _: [{**proxy, "upstream": f"https://localhost:{int(node.stdout.readline())}"}])
-            yield made
+            proxy = {
+                "name": "pay",
+                "listen": f"127.0.0.1:{PROXY_PORT}",
+                "ca": str(server_certificate),
+                "clientCertificate": str(client),
+            }
+            peers.start(1, lambda _: [{**proxy, "upstream": f"https://localhost:{int(node.stdout.readline())}"}])
+            yield peers
         finally:
             node.kill()
-            made.end()
+            peers.end()
 
 
 @pytest.fixture
 def client(cluster: Cluster) -> Iterator[http.client.HTTPConnection]:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", LISTEN, timeout=30)) as made:
-        yield made
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", PROXY_PORT, timeout=30)) as connection:
+        yield connection
 
 
-def ask(client: http.client.HTTPConnection, path: str, body: object = None, **headers: str) -> tuple[int, bytes]:
+def fetch(client: http.client.HTTPConnection, path: str, body: object = None, **headers: str) -> tuple[int, bytes]:
     client.request("GET" if body is None else "POST", path, body, headers)  # type: ignore[arg-type]
-    answer = client.getresponse()
-    return answer.status, answer.read()
+    response = client.getresponse()
+    return response.status, response.read()
 
 
 @contextlib.contextmanager
-def under(cluster: Cluster, fault: str, **parameters: object) -> Iterator[str]:
+def active_fault(cluster: Cluster, fault: str, **parameters: object) -> Iterator[str]:
     peer = cluster["node-1"]
     step = {"name": fault, "scenario": fault, "durationSeconds": 60, "parameters": {"proxy": "pay", **parameters}}
     task = cluster.submit(orchestration("parallel", [step]))
@@ -88,35 +96,38 @@ def under(cluster: Cluster, fault: str, **parameters: object) -> Iterator[str]:
 
 
 def test_calls_of_any_size_and_framing_arrive_on_one_connection(client: http.client.HTTPConnection) -> None:
-    head = json.loads(ask(client, "/charges?a=1", Connection="keep-alive")[1])
+    head = json.loads(fetch(client, "/charges?a=1", Connection="keep-alive")[1])
     assert (head[":path"], head[":authority"].partition(":")[0]) == ("/charges?a=1", "localhost")
-    first, chance = client.sock, random.Random(1)
+    first_socket = client.sock
+    rng = random.Random(1)
     for size in (0, 1, 16_384, 65_535, 65_536, 1_500_000):  # around the sizes of frames and windows
-        body = chance.randbytes(size)
-        assert ask(client, "/echo", body) == (200, body)
-        assert ask(client, "/echo", iter([body[:7], body[7:]])) == (200, body)
-        assert ask(client, "/early", body) == (413, b"")
-    assert client.sock is first
+        body = rng.randbytes(size)
+        assert fetch(client, "/echo", body) == (200, body)
+        assert fetch(client, "/echo", iter([body[:7], body[7:]])) == (200, body)
+        assert fetch(client, "/early", body) == (413, b"")
+    assert client.sock is first_socket
 
 
-def test_each_end_of_the_service_is_passed_on(client: http.client.HTTPConnection) -> None:
-    assert [ask(client, path)[0] for path in ("/last", "/last", "/")] == [200] * 3
+def test_each_way_in_which_the_service_ends_a_call_is_passed_on(client: http.client.HTTPConnection) -> None:
+    assert [fetch(client, path)[0] for path in ("/last", "/last", "/")] == [200] * 3
     with pytest.raises((ConnectionError, http.client.IncompleteRead)):
-        ask(client, "/broken")
+        fetch(client, "/broken")
 
 
-def test_faults_of_http_work(cluster: Cluster, client: http.client.HTTPConnection) -> None:
-    with under(cluster, "http_error", statusCode=529, provider="anthropic"):
-        status, body = ask(client, "/")
+def test_http_faults_work(cluster: Cluster, client: http.client.HTTPConnection) -> None:
+    with active_fault(cluster, "http_error", statusCode=529, provider="anthropic"):
+        status, body = fetch(client, "/")
         assert (status, json.loads(body)["error"]["type"]) == (529, "overloaded_error")
-    with under(cluster, "http_abort", afterEvents=3, ending="complete"):
-        assert ask(client, "/events") == (200, b"data: a\n\n" * 3)
-    assert ask(client, "/events") == (200, b"data: a\n\n" * 9)
+    with active_fault(cluster, "http_abort", afterEvents=3, ending="complete"):
+        assert fetch(client, "/events") == (200, b"data: a\n\n" * 3)
+    assert fetch(client, "/events") == (200, b"data: a\n\n" * 9)
 
 
-def test_nothing_keeps_or_shows_what_calls_carry(cluster: Cluster, client: http.client.HTTPConnection) -> None:
-    """In headers, queries and bodies, both ways, also of calls that faults choose, break or cannot read."""
-    peer, secret, tasks = cluster["node-1"], "hunter-two-of-two", []
+def test_the_content_of_calls_is_never_stored_or_shown(cluster: Cluster, client: http.client.HTTPConnection) -> None:
+    """This covers headers, queries and bodies both ways, also if faults select, break or cannot parse a call."""
+    peer = cluster["node-1"]
+    secret = "hunter-two-of-two"
+    tasks = []
     address = f"127.0.0.1:{peer.api}"
 
     def send() -> None:
@@ -126,29 +137,29 @@ def test_nothing_keeps_or_shows_what_calls_carry(cluster: Cluster, client: http.
                 client.connect()
                 head = f"POST {path}?key={secret}&{secret} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {secret}\r\n"
                 client.send(f"{head}Cookie: id={secret}\r\nContent-Length: {len(secret)}\r\n\r\n{secret}".encode())
-                with http.client.HTTPResponse(client.sock) as answer:
-                    answer.begin()
-                    answer.read()
+                with http.client.HTTPResponse(client.sock) as response:
+                    response.begin()
+                    response.read()
 
-    assert ask(client, "/echo", secret) == (200, secret.encode())
+    assert fetch(client, "/echo", secret) == (200, secret.encode())
     for fault, parameters in (
         ("http_error", {"pattern": "sequential", "per": "header:Authorization", "match": {"query": {"key": "*"}}}),
         ("rate_limit", {"requestsPerSecond": 1, "per": "cookie:id"}),
         ("http_modify", {"corruptRate": 0.1, "sample": {"percent": 100, "by": "header:Authorization"}}),
     ):
-        with under(cluster, fault, **parameters) as task:  # type: ignore[arg-type]
+        with active_fault(cluster, fault, **parameters) as task:  # type: ignore[arg-type]
             send()
         tasks.append(task)
     wait_until(lambda: "/echo" in str(peer.get("/api/v1/analytics/metrics")), 30, "the calls were recorded", 0.5)
-    shown = {}
+    outputs = {}
     paths = {route.path.replace("{id}", task) for route in ROUTES if route.method == "GET" for task in tasks}
     for path in sorted(path for path in paths if "{" not in path and not path.endswith("/events")):
         with contextlib.closing(
             BlockingConnection(HttpEndpoint(address, unix_socket=find_socket(address)), timeout=30)
         ) as connection:
-            shown[path] = ask(connection, path)[1]
-    assert b"raftchaos_requests_total" in shown["/metrics"]
-    assert tasks[0].encode() in shown[f"/api/v1/tasks/{tasks[0]}/report"]
-    peer.stop()  # it writes what it has kept in memory
-    shown |= {str(file): file.read_bytes() for file in (peer.log, *peer.data.rglob("*")) if file.is_file()}
-    assert [place for place, content in shown.items() if secret.encode() in content] == []
+            outputs[path] = fetch(connection, path)[1]
+    assert b"raftchaos_requests_total" in outputs["/metrics"]
+    assert tasks[0].encode() in outputs[f"/api/v1/tasks/{tasks[0]}/report"]
+    peer.stop()  # Stopping writes out what the peer holds in memory.
+    outputs |= {str(file): file.read_bytes() for file in (peer.log, *peer.data.rglob("*")) if file.is_file()}
+    assert [source for source, content in outputs.items() if secret.encode() in content] == []

@@ -1,5 +1,7 @@
-"""Real clients of Kafka behind proxies. The brokers are the three that librdkafka has for tests: their leaders can be
-moved, and they can be told to give errors themselves."""
+"""Tests of real Kafka clients behind proxies.
+
+The brokers are three of librdkafka's mock brokers, whose leaders can be moved and which can return errors themselves.
+"""
 
 from __future__ import annotations
 
@@ -28,28 +30,30 @@ from tests.support.services.kafka_cluster import (
 
 __all__ = ["brokers"]  # a fixture
 
-PRODUCE, FETCH, OFFSET_COMMIT = 0, 1, 8
+PRODUCE = 0
+FETCH = 1
+OFFSET_COMMIT = 8
 
 
 @pytest.fixture
 def proxy(raftchaos: Chaos, brokers: MockKafkaCluster) -> Iterator[Proxy]:
-    with raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as made:
-        yield made
+    with raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as kafka_proxy:
+        yield kafka_proxy
 
 
-def sent(producer: confluent_kafka.Producer, value: bytes, topic: str = "orders", seconds: float = 30) -> str:
-    """The name of the error with which a message ends within this time; "" if it is written."""
-    ends: list[Any] = []
-    producer.produce(topic, value, on_delivery=lambda error, _: ends.append(error))
+def send(producer: confluent_kafka.Producer, value: bytes, topic: str = "orders", seconds: float = 30) -> str:
+    """Send a message, and return the name of its error, or "" if it is written within `seconds`."""
+    delivery_errors: list[Any] = []
+    producer.produce(topic, value, on_delivery=lambda error, _: delivery_errors.append(error))
     if producer.flush(seconds):
         producer.purge()
         producer.flush(0)
         return "it is tried again and again"
-    return ends[0].name() if ends[0] else ""
+    return delivery_errors[0].name() if delivery_errors[0] else ""
 
 
-async def test_no_client_leaves_the_proxies(raftchaos: Chaos, brokers: MockKafkaCluster, proxy: Proxy) -> None:
-    """While leaders and coordinators move: answers to Produce and Fetch then name the new leader's address."""
+async def test_no_client_bypasses_the_proxies(raftchaos: Chaos, brokers: MockKafkaCluster, proxy: Proxy) -> None:
+    """Leaders and coordinators move, so responses to Produce and Fetch contain the new leader's address."""
     producer = confluent_kafka.Producer({"bootstrap.servers": proxy.address, **KAFKA_CLIENT_OPTIONS})
     async with aiokafka.AIOKafkaProducer(bootstrap_servers=proxy.address) as other:
         with kafka_consumer(proxy) as consumer:
@@ -57,63 +61,63 @@ async def test_no_client_leaves_the_proxies(raftchaos: Chaos, brokers: MockKafka
             for broker in (1, 2, 3):
                 brokers.do("partition_set_leader", b"orders", 0, broker)
                 brokers.do("coordinator_set", b"group", b"shop", broker)
-                assert sent(producer, b"one") == ""
+                assert send(producer, b"one") == ""
                 await other.send_and_wait("orders", b"other")
                 assert consume_values(consumer, 2) == [b"one", b"other"]
                 assert brokers.direct_clients() == []
-    listed = await asyncio.to_thread(raftchaos.call_api, lambda peer: peer.proxies())
-    assert [one.upstream for one in listed if one.part_of == proxy.name] == [*brokers.addresses, ""]
-    assert not any(one.problems for one in listed)
+    proxies = await asyncio.to_thread(raftchaos.call_api, lambda peer: peer.proxies())
+    assert [entry.upstream for entry in proxies if entry.part_of == proxy.name] == [*brokers.addresses, ""]
+    assert not any(entry.problems for entry in proxies)
 
 
-def both_ways(
-    brokers: MockKafkaCluster, proxy: Proxy, api: int, error: str, **more: Any
+def real_and_injected(
+    brokers: MockKafkaCluster, proxy: Proxy, api: int, error: str, **parameters: Any
 ) -> list[AbstractContextManager[Any]]:
-    """The true error, and the fault."""
+    """Return two context managers: one makes the brokers return the error, and the other injects it."""
     code = fault("kafka_error", error=error).error_code  # type: ignore[attr-defined]
-    return [brokers.refusing(api, code), proxy.kafka_error(error=error, **more)]
+    return [brokers.refusing(api, code), proxy.kafka_error(error=error, **parameters)]
 
 
-OF_PRODUCERS = (
+PRODUCER_ERRORS = (
     "not_leader_or_follower request_timed_out not_enough_replicas not_enough_replicas_after_append kafka_storage_error "
     "unknown_server_error corrupt_message invalid_record message_too_large record_list_too_large unknown_producer_id "
     "out_of_order_sequence_number invalid_producer_epoch topic_authorization_failed"
 )
 
 
-ENDLESS = ("not_leader_or_follower", "kafka_storage_error")
+RETRIED_FOREVER = ("not_leader_or_follower", "kafka_storage_error")
 
 
-def test_producers_report_what_they_do_for_the_true_error(brokers: MockKafkaCluster, proxy: Proxy) -> None:
+def test_producers_report_an_injected_error_like_the_real_one(brokers: MockKafkaCluster, proxy: Proxy) -> None:
     def confluent(refusing: AbstractContextManager[Any]) -> str:
         producer = confluent_kafka.Producer(
             {"bootstrap.servers": proxy.address, "retries": 0, "linger.ms": 0, **KAFKA_CLIENT_OPTIONS}
         )
-        assert sent(producer, b"before") == ""
+        assert send(producer, b"before") == ""
         with refusing:
-            return sent(producer, b"refused", seconds=0.5 if error in ENDLESS else 30)
+            return send(producer, b"refused", seconds=0.5 if error in RETRIED_FOREVER else 30)
 
-    for error in OF_PRODUCERS.split():
-        true, injected = map(confluent, both_ways(brokers, proxy, PRODUCE, error, match={"api": "produce"}))
-        assert injected == true != "", error
+    for error in PRODUCER_ERRORS.split():
+        real, injected = map(confluent, real_and_injected(brokers, proxy, PRODUCE, error, match={"api": "produce"}))
+        assert injected == real != "", error
 
 
-def test_aiokafka_reports_what_it_does_for_the_true_error(brokers: MockKafkaCluster, proxy: Proxy) -> None:
-    async def ended() -> type:
+def test_aiokafka_reports_an_injected_error_like_the_real_one(brokers: MockKafkaCluster, proxy: Proxy) -> None:
+    async def error_type() -> type:
         async with aiokafka.AIOKafkaProducer(bootstrap_servers=proxy.address, request_timeout_ms=1500) as producer:
             with pytest.raises(KafkaError) as raised:
                 await producer.send_and_wait("orders", b"refused")
         return raised.type
 
     for error in ("message_too_large", "not_enough_replicas", "invalid_record"):
-        found = []
-        for refusing in both_ways(brokers, proxy, PRODUCE, error):
+        outcomes = []
+        for refusing in real_and_injected(brokers, proxy, PRODUCE, error):
             with refusing:
-                found.append(asyncio.run(ended()))
-        assert found[0] is found[1], error
+                outcomes.append(asyncio.run(error_type()))
+        assert outcomes[0] is outcomes[1], error
 
 
-def test_consumers_report_what_they_do_for_the_true_error(brokers: MockKafkaCluster, proxy: Proxy) -> None:
+def test_consumers_report_an_injected_error_like_the_real_one(brokers: MockKafkaCluster, proxy: Proxy) -> None:
     def commits(consumer: confluent_kafka.Consumer) -> str:
         with pytest.raises(confluent_kafka.KafkaException) as raised:
             consumer.commit(offsets=[confluent_kafka.TopicPartition("orders", 0, 1)], asynchronous=False)
@@ -131,41 +135,45 @@ def test_consumers_report_what_they_do_for_the_true_error(brokers: MockKafkaClus
     ]
     for key, api, outcome, errors in cases:
         for error in errors.split():
-            found = []
-            for refusing in both_ways(brokers, proxy, key, error, match={"api": api}):
+            outcomes = []
+            for refusing in real_and_injected(brokers, proxy, key, error, match={"api": api}):
                 with refusing, kafka_consumer(proxy, **{"auto.offset.reset": "error"}) as consumer:
-                    found.append(outcome(consumer))
-            assert found[0] == found[1], error
+                    outcomes.append(outcome(consumer))
+            assert outcomes[0] == outcomes[1], error
 
 
 def test_a_timeout_writes_twice_and_a_missing_leader_loses_nothing(proxy: Proxy) -> None:
     """The faults begin on open connections, during a long poll. Other topics are served meanwhile."""
     producer = confluent_kafka.Producer({"bootstrap.servers": proxy.address, "retries": 1, **KAFKA_CLIENT_OPTIONS})
-    patient = confluent_kafka.Producer({"bootstrap.servers": proxy.address, **KAFKA_CLIENT_OPTIONS})
+    retrying = confluent_kafka.Producer({"bootstrap.servers": proxy.address, **KAFKA_CLIENT_OPTIONS})
     with kafka_consumer(proxy) as consumer:
         consumer.subscribe(["orders", "clicks"])
-        assert sent(producer, b"first") == sent(patient, b"second") == ""
+        assert send(producer, b"first") == send(retrying, b"second") == ""
         assert consume_values(consumer, 2) == [b"first", b"second"]
         with proxy.kafka_error(error="request_timed_out"):
-            assert sent(producer, b"twice") == "REQUEST_TIMED_OUT"
+            assert send(producer, b"twice") == "REQUEST_TIMED_OUT"
         assert consume_values(consumer, 2) == [b"twice"] * 2
         with proxy.kafka_error(error="leader_not_available", match={"topic": "orders"}) as active:
-            patient.produce("orders", b"late")
+            retrying.produce("orders", b"late")
             wait_until(lambda: active.touched >= 3, 30, "clients are refused")
-            assert sent(producer, b"click", "clicks") == ""
+            assert send(producer, b"click", "clicks") == ""
             assert consume_values(consumer, 1) == [b"click"]
-            assert patient.flush(0) == 1
-        assert patient.flush(30) == 0
+            assert retrying.flush(0) == 1
+        assert retrying.flush(30) == 0
         assert consume_values(consumer, 1) == [b"late"]
 
 
-def test_a_throttled_producer_is_told_and_slowed(proxy: Proxy) -> None:
-    told: list[float] = []
-    options = {"bootstrap.servers": proxy.address, "throttle_cb": lambda event: told.append(event.throttle_time)}
-    producer, moments = confluent_kafka.Producer({**options, **KAFKA_CLIENT_OPTIONS}), []
+def test_a_throttled_producer_is_notified_and_slowed(proxy: Proxy) -> None:
+    throttle_times: list[float] = []
+    options = {
+        "bootstrap.servers": proxy.address,
+        "throttle_cb": lambda event: throttle_times.append(event.throttle_time),
+    }
+    producer = confluent_kafka.Producer({**options, **KAFKA_CLIENT_OPTIONS})
+    send_times = []
     with proxy.kafka_error(error="throttle", throttle_ms=400):
         for _ in range(3):
-            moments.append(time.monotonic())
-            assert sent(producer, b"slow") == ""
-    assert time.monotonic() - moments[0] >= 0.8
-    assert set(told) == {0.4}
+            send_times.append(time.monotonic())
+            assert send(producer, b"slow") == ""
+    assert time.monotonic() - send_times[0] >= 0.8
+    assert set(throttle_times) == {0.4}

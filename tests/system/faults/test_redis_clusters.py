@@ -1,4 +1,4 @@
-"""Real clients of Redis Cluster and of sentinels stay behind the proxies, whatever moves."""
+"""Tests that real clients of Redis Cluster and Redis Sentinel stay behind the proxies when the topology changes."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ const clients = process.argv[1] === "cluster"
 
 @pytest.fixture(scope="module")
 def node_clients(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., list[int]]:
-    """Lets ioredis and node-redis write through a proxy; returns the ports to which they were connected."""
+    """A function that writes through a proxy with ioredis and node-redis, and returns the ports they connected to."""
     folder = tmp_path_factory.mktemp("node")
     if shutil.which("npm") is None:
         pytest.skip("needs npm")
@@ -60,42 +60,48 @@ def node_clients(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., list
     return run
 
 
-def test_no_client_leaves_the_proxies_of_a_cluster(
+def test_no_client_bypasses_the_proxies_of_a_cluster(
     raftchaos: Chaos, nodes: list[redis.Redis], node_clients: Callable[..., list[int]]
 ) -> None:
-    """While a slot migrates and masters fail over; each answer with addresses is the server's but for these."""
+    """A slot migrates and masters fail over. Responses differ from the server's only in their addresses."""
     cluster, ports = spare_ports(7)
-    ours = dict(zip(map(redis_port, nodes), ports, strict=False))
+    proxy_ports = dict(zip(map(redis_port, nodes), ports, strict=False))
     with (
         raftchaos.proxy("redis", f"{LOOPBACK}:{redis_port(nodes[0])}", cluster=cluster) as proxy,
         redis.RedisCluster(proxy.host, proxy.port) as client,
     ):
-        for protocol, word in itertools.product((2, 3), ("SLOTS", "SHARDS", "NODES")):
-            told, true = (spoken(port, protocol, "CLUSTER", word) for port in (proxy.port, redis_port(nodes[0])))
-            assert [told.count(str(ours[port])) for port in ours] == [true.count(str(port)) for port in ours]
-            assert not any(f"{port}{end}" in told for port in ours for end in ',@]"')
-        listed = {one.name: one.upstream for one in raftchaos.call_api(lambda peer: peer.proxies()) if one.part_of}
-        assert list(listed.values()) == [*(f"{LOOPBACK}:{port}" for port in ours), ""]
+        for protocol, subcommand in itertools.product((2, 3), ("SLOTS", "SHARDS", "NODES")):
+            proxied, direct = (
+                redis_cli(port, protocol, "CLUSTER", subcommand) for port in (proxy.port, redis_port(nodes[0]))
+            )
+            assert [proxied.count(str(proxy_ports[port])) for port in proxy_ports] == [
+                direct.count(str(port)) for port in proxy_ports
+            ]
+            assert not any(f"{port}{end}" in proxied for port in proxy_ports for end in ',@]"')
+        upstreams = {
+            entry.name: entry.upstream for entry in raftchaos.call_api(lambda peer: peer.proxies()) if entry.part_of
+        }
+        assert list(upstreams.values()) == [*(f"{LOOPBACK}:{port}" for port in proxy_ports), ""]
 
         slot = client.keyslot("b")  # of the first master
         nodes[1].execute_command("CLUSTER SETSLOT", slot, "IMPORTING", nodes[0].execute_command("CLUSTER MYID"))
         nodes[0].execute_command("CLUSTER SETSLOT", slot, "MIGRATING", nodes[1].execute_command("CLUSTER MYID"))
-        assert f"ASK {slot} {LOOPBACK}:{ports[1]}" in spoken(proxy.port, 2, "GET", "b")
+        assert f"ASK {slot} {LOOPBACK}:{ports[1]}" in redis_cli(proxy.port, 2, "GET", "b")
         assert client.get("b") is None
-        for one in nodes[:2]:
-            one.execute_command("CLUSTER SETSLOT", slot, "STABLE")
+        for node in nodes[:2]:
+            node.execute_command("CLUSTER SETSLOT", slot, "STABLE")
 
         for replica in nodes[3:]:
-            wait_until(lambda one=replica: one.info()["master_link_status"] == "up", 60, "the replica has its data")
+            wait_until(lambda node=replica: node.info()["master_link_status"] == "up", 60, "the replica has its data")
             replica.execute_command("CLUSTER FAILOVER")
-            wait_until(lambda one=replica: one.info()["role"] == "master", 60, "the replica takes over")
+            wait_until(lambda node=replica: node.info()["role"] == "master", 60, "the replica takes over")
         assert [client.incr(key) for key in "abc"] == [1, 1, 1]
         assert {client.get_node_from_key(key).port for key in "abc"} == set(ports[3:6])
-        assert {one.port for one in client.get_nodes()} <= set(ports)
+        assert {node.port for node in client.get_nodes()} <= set(ports)
         assert set(ports[3:6]) <= set(node_clients("cluster", proxy.port)) <= {proxy.port, *ports}
 
-        alone = f"{proxy.name}-{ports.index(client.get_node_from_key('a').port) + 1}"
-        with raftchaos.fault("redis_error", {"proxy": alone, "error": "oom"}):
+        single_proxy = f"{proxy.name}-{ports.index(client.get_node_from_key('a').port) + 1}"
+        with raftchaos.fault("redis_error", {"proxy": single_proxy, "error": "oom"}):
             assert client.incr("b") == 2
             with pytest.raises(redis.OutOfMemoryError):
                 client.incr("a")
@@ -105,24 +111,26 @@ def test_no_client_leaves_the_proxies_of_a_cluster(
                     client.incr(key)
 
 
-def spoken(port: int, protocol: int, *words: str) -> str:
-    """The answer to a command, as Redis' own client reads it."""
-    asked = ["redis-cli", f"-{protocol}", "--json", "-p", str(port), *words]
-    return subprocess.run(asked, capture_output=True, text=True, timeout=30, check=False).stdout
+def redis_cli(port: int, protocol: int, *arguments: str) -> str:
+    """Return the response to a command as redis-cli prints it."""
+    command = ["redis-cli", f"-{protocol}", "--json", "-p", str(port), *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False).stdout
 
 
-def test_no_client_leaves_the_proxies_of_sentinels(
+def test_no_client_bypasses_the_proxies_of_sentinels(
     raftchaos: Chaos, tmp_path: Path, node_clients: Callable[..., list[int]]
 ) -> None:
-    """Neither one that asks for the primary, nor one that listens for a failover."""
+    """This holds for a client that asks for the primary, and for one that subscribes to failover events."""
     with contextlib.ExitStack() as stack:
         primary = start_redis(stack, tmp_path, "--save", "", "--repl-diskless-sync-delay", "0")
         replica = start_redis(stack, tmp_path, "--save", "", "--replicaof", LOOPBACK, str(redis_port(primary)))
         wait_until(lambda: replica.info()["master_link_status"] == "up", 60, "the replica has its data")
         (tmp_path / "sentinel.conf").write_text(f"sentinel monitor shop {LOOPBACK} {redis_port(primary)} 1\n")
-        true = start_redis(stack, tmp_path, str(tmp_path / "sentinel.conf"), "--sentinel")
+        real_sentinel = start_redis(stack, tmp_path, str(tmp_path / "sentinel.conf"), "--sentinel")
         cluster, (first, second) = spare_ports(2)
-        proxy = stack.enter_context(raftchaos.proxy("redis", f"{LOOPBACK}:{redis_port(true)}", cluster=cluster))
+        proxy = stack.enter_context(
+            raftchaos.proxy("redis", f"{LOOPBACK}:{redis_port(real_sentinel)}", cluster=cluster)
+        )
         sentinel = redis.Sentinel([(proxy.host, proxy.port)], retry=Retry(NoBackoff(), 0), socket_timeout=20)
         stack.enter_context(sentinel.sentinels[0])
 
@@ -130,18 +138,21 @@ def test_no_client_leaves_the_proxies_of_sentinels(
         assert first in (reached := node_clients("sentinel", proxy.port))
         assert set(reached) <= {proxy.port, first, second}
         wait_until(lambda: sentinel.discover_slaves("shop") == [(LOOPBACK, second)], 60, "the replica is known")
-        assert json.loads(spoken(proxy.port, 3, "SENTINEL", "replicas", "shop"))[0]["name"] == f"{LOOPBACK}:{second}"
+        assert json.loads(redis_cli(proxy.port, 3, "SENTINEL", "replicas", "shop"))[0]["name"] == f"{LOOPBACK}:{second}"
         events = stack.enter_context(sentinel.sentinels[0].pubsub(ignore_subscribe_messages=True))
         events.psubscribe("*")
-        wait_until(lambda: "OK" in spoken(proxy.port, 2, "SENTINEL", "failover", "shop"), 60, "a failover begins")
-        heard = {}
+        wait_until(lambda: "OK" in redis_cli(proxy.port, 2, "SENTINEL", "failover", "shop"), 60, "a failover begins")
+        event_by_channel = {}
         for event in events.listen():
-            heard[event["channel"]] = event["data"].decode()
-            if b"+switch-master" in heard:
+            event_by_channel[event["channel"]] = event["data"].decode()
+            if b"+switch-master" in event_by_channel:
                 break
-        assert heard[b"+switch-master"] == f"shop {LOOPBACK} {first} {LOOPBACK} {second}"
-        assert heard[b"+promoted-slave"] == f"slave {LOOPBACK}:{second} {LOOPBACK} {second} @ shop {LOOPBACK} {first}"
-        assert json.loads(spoken(proxy.port, 2, "SENTINEL", "get-master-addr-by-name", "shop")) == [
+        assert event_by_channel[b"+switch-master"] == f"shop {LOOPBACK} {first} {LOOPBACK} {second}"
+        assert (
+            event_by_channel[b"+promoted-slave"]
+            == f"slave {LOOPBACK}:{second} {LOOPBACK} {second} @ shop {LOOPBACK} {first}"
+        )
+        assert json.loads(redis_cli(proxy.port, 2, "SENTINEL", "get-master-addr-by-name", "shop")) == [
             LOOPBACK,
             str(second),
         ]
@@ -151,12 +162,16 @@ def test_no_client_leaves_the_proxies_of_sentinels(
 
 
 async def test_init_finds_clusters_and_gives_them_ports(tmp_path: Path) -> None:
-    """A Redis that stands alone gets none."""
+    """A standalone Redis gets no ports."""
     with contextlib.ExitStack() as stack:
         (tmp_path / "sentinel.conf").touch()
         kinds = [["--cluster-enabled", "yes"], [str(tmp_path / "sentinel.conf"), "--sentinel"], []]
         addresses = [f"{LOOPBACK}:{redis_port(start_redis(stack, tmp_path, *options))}" for options in kinds]
-        found = await detect_clusters(addresses)
-    assert found == {addresses[0]: "Redis Cluster", addresses[1]: "Redis Sentinel"}
-    made = plan_proxies([("redis", one) for one in addresses], LOOPBACK, set(), clusters=set(found))
-    assert [(one.name, bool(one.cluster)) for one in made] == [("redis", True), ("redis-13", True), ("redis-14", False)]
+        clusters = await detect_clusters(addresses)
+    assert clusters == {addresses[0]: "Redis Cluster", addresses[1]: "Redis Sentinel"}
+    proxies = plan_proxies([("redis", address) for address in addresses], LOOPBACK, set(), clusters=set(clusters))
+    assert [(proxy.name, bool(proxy.cluster)) for proxy in proxies] == [
+        ("redis", True),
+        ("redis-13", True),
+        ("redis-14", False),
+    ]

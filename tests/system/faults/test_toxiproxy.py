@@ -1,4 +1,4 @@
-"""What toxics set over toxiproxy's API do to connections, by the client's own clock."""
+"""Tests of what toxics set through toxiproxy's API do to connections, measured with the client's own clock."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from tests.support.processes.toxiproxy_driver import (
 
 @pytest.fixture
 def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
-    made = ToxiproxyDriver(cluster)
-    yield made
-    made.close()
+    driver = ToxiproxyDriver(cluster)
+    yield driver
+    driver.close()
 
 
 def test_each_toxic_does_what_its_clients_expect(api: ToxiproxyDriver) -> None:
-    """One peer bears them all: a start takes longer than a toxic."""
+    """All checks share one peer, because starting a peer takes longer than checking a toxic."""
     api.start()
     for check in (
         latency,
@@ -54,7 +54,7 @@ def test_each_toxic_does_what_its_clients_expect(api: ToxiproxyDriver) -> None:
     assert len(received) == 4
     assert all(int(line.rpartition(" ")[2]) > 0 for line in received)
     assert api.call("POST", "/reset") == ""
-    assert all(one["enabled"] and not one["toxics"] for one in api.call("GET", "/proxies").values())
+    assert all(proxy["enabled"] and not proxy["toxics"] for proxy in api.call("GET", "/proxies").values())
 
 
 def latency(api: ToxiproxyDriver, name: str, port: int) -> None:
@@ -119,7 +119,7 @@ def timeout(api: ToxiproxyDriver, name: str, port: int) -> None:
         )
         assert not hangs_up(sock, 0.5), "a change closes nothing"
         api.call("DELETE", f"/proxies/{name}/toxics/timeout_downstream")
-        assert hangs_up(sock), "the end of it closes its connections"
+        assert hangs_up(sock), "removing the toxic closes its connections"
     assert relays(port)
 
 
@@ -145,7 +145,7 @@ def slicer(api: ToxiproxyDriver, name: str, port: int) -> None:
         while sum(len(data) for _, data in pieces) < 1000:
             pieces.append((time.monotonic(), sock.recv(65536)))
     assert len(pieces) >= 5
-    assert pieces[-1][0] - pieces[0][0] > 0.06, "20 ms before each, said in microseconds"
+    assert pieces[-1][0] - pieces[0][0] > 0.06, "the delay of 20 ms per slice is given in microseconds"
     assert all(first <= second for (first, _), (second, _) in itertools.pairwise(pieces))
 
 
@@ -171,14 +171,14 @@ def disabled(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "latency", latency=300)
     assert refuses(port)
     assert api.call("POST", f"/proxies/{name}", {"enabled": True})["listen"] == f"127.0.0.1:{port}"
-    assert not relays(port, 0.25), "a toxic stays meanwhile"
+    assert not relays(port, 0.25), "the toxic is kept while the proxy is disabled"
     api.call("DELETE", f"/proxies/{name}/toxics/latency_downstream")
     assert relays(port)
-    off = api.create("off", listen=f"localhost:{port}", enabled=False)
-    assert off == port
+    disabled_port = api.create("off", listen=f"localhost:{port}", enabled=False)
+    assert disabled_port == port
     api.call("POST", f"/proxies/{name}", {"enabled": False})
     assert api.call("POST", "/proxies/off", {"enabled": True})["enabled"] is True
-    assert relays(port), "who is disabled gives its port to who asks for it"
+    assert relays(port), "a disabled proxy releases its port to another one"
     api.call("DELETE", "/proxies/off")
 
 
@@ -186,31 +186,31 @@ def moved(api: ToxiproxyDriver, name: str, port: int) -> None:
     api.add(name, "latency", latency=400)
     with connect(port) as sock:
         ask(sock)
-        new = free_port()
-        changed = api.call("PATCH", f"/proxies/{name}", {"listen": f"localhost:{new}"})
-        assert (changed["listen"], len(changed["toxics"])) == (f"127.0.0.1:{new}", 1)
+        new_port = free_port()
+        changed = api.call("PATCH", f"/proxies/{name}", {"listen": f"localhost:{new_port}"})
+        assert (changed["listen"], len(changed["toxics"])) == (f"127.0.0.1:{new_port}", 1)
         assert hangs_up(sock)
     assert refuses(port)
-    with connect(new) as sock:
-        assert 0.4 <= timed(lambda: ask(sock)) < 1.2, "its toxic is on there too"
-    gone = f"127.0.0.1:{free_port()}"
-    assert api.call("PATCH", f"/proxies/{name}", {"upstream": gone})["upstream"] == gone
-    assert not relays(new, 2)
+    with connect(new_port) as sock:
+        assert 0.4 <= timed(lambda: ask(sock)) < 1.2, "the toxic is active on the new port too"
+    dead_upstream = f"127.0.0.1:{free_port()}"
+    assert api.call("PATCH", f"/proxies/{name}", {"upstream": dead_upstream})["upstream"] == dead_upstream
+    assert not relays(new_port, 2)
 
 
 def beside_the_command_line(api: ToxiproxyDriver, name: str, port: int) -> None:
-    """The proxies are those of the node; what is set is seen, and holds the proxy, but is no task."""
+    """Both APIs share the node's proxies. A toxic is listed and prevents removing its proxy, but is not a task."""
     peer = api.cluster["node-1"]
     peer.post("/api/v1/proxies", {"name": "by-hand", "listen": "127.0.0.1:0", "upstream": api.upstream})
     assert api.call("GET", "/proxies/by-hand")["enabled"] is True
-    assert name in [one["name"] for one in peer.get("/api/v1/proxies")["proxies"]]
+    assert name in [proxy["name"] for proxy in peer.get("/api/v1/proxies")["proxies"]]
     api.add(name, "latency", latency=100)
     wait_until(lambda: not relays(port, 0.1), 5, "it is on")
-    seen = [one for one in peer.get("/api/v1/faults/active")["faults"] if one["target"] == f"proxy:{name}"]
-    assert [(one["fault"], one["origin"], one["journal"], one["mark"]) for one in seen] == [
+    active = [entry for entry in peer.get("/api/v1/faults/active")["faults"] if entry["target"] == f"proxy:{name}"]
+    assert [(entry["fault"], entry["origin"], entry["journal"], entry["mark"]) for entry in active] == [
         ("latency", "toxiproxy", True, "")
     ]
-    assert seen[0]["effect"]["touched"] >= 1
+    assert active[0]["effect"]["touched"] >= 1
     with pytest.raises(Exception, match="raftchaos fault list"):
         call_api(peer.api, "DELETE", f"/api/v1/proxies/{name}")
     assert peer.get("/api/v1/tasks")["tasks"] == []

@@ -1,4 +1,4 @@
-"""Clients that people already have drive a peer unchanged: toxiproxy-python of PyPI, toxiproxy-node-client of npm."""
+"""Tests that existing clients work with a peer unchanged: toxiproxy-python (PyPI) and toxiproxy-node-client (npm)."""
 
 from __future__ import annotations
 
@@ -83,19 +83,19 @@ main().catch((error) => { console.error(error); process.exit(1); });
 
 @pytest.fixture
 def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
-    made = ToxiproxyDriver(cluster)
-    yield made
-    made.close()
+    driver = ToxiproxyDriver(cluster)
+    yield driver
+    driver.close()
 
 
 def client_for(port: int) -> Any:
-    """toxiproxy-python's client of this port; its library is old and warns."""
+    """Return a toxiproxy-python client for a port. The library is old, so its warnings are suppressed."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         from toxiproxy import Toxiproxy as Client
-    found = Client()
-    found.update_api_consumer("127.0.0.1", port)
-    return found
+    client = Client()
+    client.update_api_consumer("127.0.0.1", port)
+    return client
 
 
 def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
@@ -117,9 +117,9 @@ def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
     proxy.add_toxic(name="up", type="latency", stream="upstream", toxicity=0.0, attributes={"latency": 5000})
     with connect(port) as sock:
         assert 0.59 <= timed(lambda: ask(sock)) < 1.8
-    found = proxy.toxics()
-    assert list(found) == ["up", "latency_downstream"]
-    assert found["latency_downstream"].attributes == {"latency": 600, "jitter": 10}
+    toxics = proxy.toxics()
+    assert list(toxics) == ["up", "latency_downstream"]
+    assert toxics["latency_downstream"].attributes == {"latency": 600, "jitter": 10}
     assert proxy.get_toxic("up").toxicity == 0
     assert proxy.get_toxic("none") is None
     with pytest.raises(InvalidToxic):
@@ -143,10 +143,10 @@ def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
     assert client.reset()
     assert relays(port)
 
-    wanted = {"name": "redis", "upstream": api.upstream, "listen": f"127.0.0.1:{free_port()}"}
-    assert [one.name for one in client.populate([wanted])] == ["redis"]
-    assert client.populate([wanted]) == [], "it is there already"
-    assert [one.listen for one in client.populate([{**wanted, "listen": "127.0.0.1:0"}])] != [wanted["listen"]]
+    spec = {"name": "redis", "upstream": api.upstream, "listen": f"127.0.0.1:{free_port()}"}
+    assert [created.name for created in client.populate([spec])] == ["redis"]
+    assert client.populate([spec]) == [], "it is there already"
+    assert [created.listen for created in client.populate([{**spec, "listen": "127.0.0.1:0"}])] != [spec["listen"]]
     client.destroy_all()
     assert client.proxies() == {}
     assert refuses(port)
@@ -161,10 +161,10 @@ def test_toxiproxy_node_client(api: ToxiproxyDriver, require: Callable[[bool, st
     (folder / "package.json").write_text('{"private": true}')
     (folder / "drive.js").write_text(NODE_SCRIPT)
     install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", NODE_CLIENT]
-    done = subprocess.run(install, cwd=folder, capture_output=True, text=True, timeout=100)
-    require(done.returncode == 0, f"{NODE_CLIENT} from npm: {done.stderr[-500:]}")
+    installation = subprocess.run(install, cwd=folder, capture_output=True, text=True, timeout=100)
+    require(installation.returncode == 0, f"{NODE_CLIENT} from npm: {installation.stderr[-500:]}")
     api.start()
     command = ["node", "drive.js", f"http://127.0.0.1:{api.port}", api.upstream]
-    driven = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=60)
-    assert driven.returncode == 0, driven.stderr
-    assert json.loads(driven.stdout)["slow"] >= 600
+    process = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=60)
+    assert process.returncode == 0, process.stderr
+    assert json.loads(process.stdout)["slow"] >= 600

@@ -1,4 +1,4 @@
-"""The power fails during a load of writes: no acknowledged write is lost, on a real kernel and a real disk."""
+"""Tests that no acknowledged write is lost when the power fails under load, on a real kernel and a real disk."""
 
 from __future__ import annotations
 
@@ -11,31 +11,36 @@ import pytest
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
 GUEST = "tests.system.power.guest"
-PATIENCE = 400.0
-"""Seconds for what takes five on a quiet machine."""
+TIMEOUT_SECONDS = 400.0
+"""The timeout for work that takes five seconds on a quiet machine."""
 WRITES = {"cluster": 150, "single": 50}
-"""Before the cut, by cluster: fifty for each peer."""
+"""The number of writes before the power cut, by cluster: fifty for each peer."""
 
 
 @pytest.mark.timeout(1_300)
-def test_what_was_answered_survives_a_power_cut(require: Callable[[bool, str], None], tmp_path: Path) -> None:
+def test_acknowledged_writes_survive_a_power_cut(require: Callable[[bool, str], None], tmp_path: Path) -> None:
     require(not missing(), missing())
-    disk, answered = make_disk(tmp_path / "disk"), tmp_path / "answered"
+    disk = make_disk(tmp_path / "disk")
+    answered = tmp_path / "answered"
     with VirtualMachine(tmp_path / "first", disk, GUEST, "load") as machine:
-        fault = machine.wait(PATIENCE, fault="on").what
-        wanted = lambda: {way: machine.said(answered=..., by=way) for way in WRITES}  # noqa: E731
-        machine.until(lambda: all(len(said) >= WRITES[way] for way, said in wanted().items()), PATIENCE, "writes")
-    tasks = {way: [one.what["answered"] for one in said] for way, said in wanted().items()}
+        fault = machine.wait(TIMEOUT_SECONDS, fault="on").what
+        acknowledged = lambda: {name: machine.said(answered=..., by=name) for name in WRITES}  # noqa: E731
+        machine.until(
+            lambda: all(len(messages) >= WRITES[name] for name, messages in acknowledged().items()),
+            TIMEOUT_SECONDS,
+            "writes",
+        )
+    tasks = {name: [message.what["answered"] for message in messages] for name, messages in acknowledged().items()}
     answered.write_text(json.dumps(tasks))
     with VirtualMachine(tmp_path / "second", disk, GUEST, "look", str(answered)) as machine:
-        machine.wait(PATIENCE, peer="single-1")
+        machine.wait(TIMEOUT_SECONDS, peer="single-1")
     assert_nothing_lost(machine)
     assert_fault_gone(machine, fault["undo"])
 
 
 def assert_nothing_lost(machine: VirtualMachine) -> None:
-    """Every peer starts from what its disk has, all have every write, and they agree."""
-    peers = [one.what for one in machine.said(peer=..., missing=...)]
+    """Assert that every peer starts from its disk and has every write, and that the peers agree."""
+    peers = [message.what for message in machine.said(peer=..., missing=...)]
     assert len(peers) == 4
     for peer in peers:
         assert not peer["missing"], f"{peer['peer']} lost {peer['missing']}"
@@ -45,8 +50,9 @@ def assert_nothing_lost(machine: VirtualMachine) -> None:
 
 
 def assert_fault_gone(machine: VirtualMachine, runs: list[str]) -> None:
-    """The fault died with its machine, its undo record did not, and the next start has closed it."""
+    """Assert that the fault ended with its machine, and that the next start closed its surviving undo record."""
     (before,) = machine.said(undo=..., when="before")
-    assert before.what["undo"] in (runs, []), machine  # a starved peer may have lost its lease before the cut
+    # A starved peer may have lost its lease before the power cut.
+    assert before.what["undo"] in (runs, []), machine
     assert machine.said(undo=[], when="after", proxy=200), machine
     assert machine.said(fault="interrupted"), machine

@@ -1,7 +1,8 @@
-"""A virtual machine of one process: Linux in user mode. Its power can be cut, and its clock can be set.
+"""A virtual machine based on User-Mode Linux, whose power can be cut and whose clock can be set.
 
-The kernel runs as a program of this machine, so its Python is nearly as fast as ours. Its root is this machine's, read
-only; its disk is a file, mounted at `DISK`. It runs one module of this project, which prints what it has to say to us.
+The kernel runs as a process of the host, so Python runs in it at nearly native speed. Its root is the host's,
+read-only, and its disk is a file mounted at `DISK`. It runs one module of this project, which prints its messages for
+the host.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Final
 from tests.support.processes.virtual_machine import PROJECT_ROOT, Guest
 
 DISK: Final = Path("/mnt")
-"""Where the guest has its disk."""
+"""The mount point of the disk in the guest."""
 KERNEL: Final = "linux.uml"
 _INIT: Final = """#!/bin/bash
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/run TMPDIR=/run PYTHONDONTWRITEBYTECODE=1
@@ -29,7 +30,7 @@ sleep infinity
 
 
 def missing() -> str:
-    """What this machine lacks, and how to get it; empty if nothing."""
+    """Return the requirement that this host lacks and how to meet it, or "" if there is none."""
     if os.geteuid() != 0:
         return "the rights of root, to give a virtual machine a disk"
     packages = {KERNEL: "user-mode-linux", "mkfs.ext4": "e2fsprogs", "ip": "iproute2"}
@@ -38,7 +39,7 @@ def missing() -> str:
 
 
 def make_disk(path: Path, megabytes: int = 512) -> Path:
-    """An empty disk with a file system. Takes no more room than what is written to it."""
+    """Create a sparse disk image with an empty file system."""
     with path.open("xb") as file:
         file.truncate(megabytes << 20)
     subprocess.run(["mkfs.ext4", "-q", "-F", path], check=True, timeout=60)
@@ -46,13 +47,14 @@ def make_disk(path: Path, megabytes: int = 512) -> Path:
 
 
 class VirtualMachine(Guest):
-    """Linux in user mode, with one disk."""
+    """A User-Mode Linux guest with one disk."""
 
-    def __init__(self, folder: Path, disk: Path, module: str, *words: str, megabytes: int = 1024) -> None:
-        """Runs `python -m module words…`."""
+    def __init__(self, folder: Path, disk: Path, module: str, *arguments: str, megabytes: int = 1024) -> None:
+        """Prepare to run `python -m module arguments...`."""
         super().__init__(folder)
-        self.disk, self.megabytes = disk, megabytes
-        self._run = {"module": module, "words": " ".join(words), "python": sys.executable}
+        self.disk = disk
+        self.megabytes = megabytes
+        self._run = {"module": module, "words": " ".join(arguments), "python": sys.executable}
 
     def command(self) -> list[str]:
         init = self.folder / "init"
@@ -60,7 +62,7 @@ class VirtualMachine(Guest):
         init.chmod(0o755)
         options = f"""mem={self.megabytes}M root=/dev/root rootfstype=hostfs rootflags=/ ro ubd0={self.disk}
             init={init} con=null con0=fd:0,fd:1 ssl=null quiet"""
-        # A starved machine is no subject of these tests. Where Linux shares the processors among sessions (autogroup,
-        # sched(7)), only the nice value of the session counts.
-        favoured = 'echo -10 > /proc/self/autogroup; exec nice -n -10 "$@"'
-        return ["sh", "-c", favoured, "sh", KERNEL, *options.split()]
+        # These tests are not about a starved machine, so the guest gets a higher priority. Where Linux schedules by
+        # session (autogroup, see sched(7)), only the nice value of the session counts.
+        raise_priority = 'echo -10 > /proc/self/autogroup; exec nice -n -10 "$@"'
+        return ["sh", "-c", raise_priority, "sh", KERNEL, *options.split()]

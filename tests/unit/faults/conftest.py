@@ -1,4 +1,4 @@
-"""What the tests of the faults share."""
+"""Fixtures shared by the unit tests of faults."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def data_dir() -> Iterator[Path]:
 
 @pytest.fixture
 def proxy(data_dir: Path) -> Iterator[FakeProxyProcess]:
-    """A proxy process that answers on `proxy.sock` of the data directory."""
+    """A fake proxy process that listens on `proxy.sock` in the data directory."""
     thread = FakeProxyProcess(data_dir / "proxy.sock")
     yield thread
     thread.close()

@@ -1,4 +1,4 @@
-"""The words for nftables and tc, the net against harm to the peer itself, and name lookups: all without a kernel."""
+"""Tests of nftables and tc rules, the self-isolation check and name lookups. None of them needs the kernel."""
 
 from __future__ import annotations
 
@@ -33,22 +33,22 @@ from raftchaos.faults.network.ruleset import (
 
 EPHEMERAL = (32_768, 60_999)
 CLUSTER = [(ipaddress.ip_address("192.0.2.7"), 7480), (ipaddress.ip_address("2001:db8::7"), 7481)]
-ONE = (ipaddress.ip_network("198.51.100.7"),)
+SINGLE_HOST = (ipaddress.ip_network("198.51.100.7"),)
 
 
-def text_of(traffic: PacketMatch, deed: PacketAction | None = None) -> str:
-    """A use `u` in the table `t`: a partition if nothing else is said."""
-    return render_rules(RuleSpec("t", "u", "partition r#0", traffic, deed or drop_action(100)), 2.9876)
+def render_ruleset(traffic: PacketMatch, action: PacketAction | None = None) -> str:
+    """Render the rules of an injection `u` in the table `t`. The default action is a partition."""
+    return render_rules(RuleSpec("t", "u", "partition r#0", traffic, action or drop_action(100)), 2.9876)
 
 
-def rules_of(traffic: PacketMatch, chain: str) -> list[str]:
-    """The rules of one chain of a partition of that traffic."""
-    words = f"add rule inet t u.{chain} "
-    return [line.removeprefix(words) for line in text_of(traffic).splitlines() if line.startswith(words)]
+def chain_rules(traffic: PacketMatch, chain: str) -> list[str]:
+    """Return the rules of one chain for a partition of the given traffic."""
+    prefix = f"add rule inet t u.{chain} "
+    return [line.removeprefix(prefix) for line in render_ruleset(traffic).splitlines() if line.startswith(prefix)]
 
 
 def test_rules_live_as_long_as_the_lease() -> None:
-    lines = text_of(PacketMatch(ports=((80, 80),))).splitlines()
+    lines = render_ruleset(PacketMatch(ports=((80, 80),))).splitlines()
     assert "add element inet t u.live { ipv4 timeout 2987ms, ipv6 timeout 2987ms }" in lines
     hooked = [line.split()[4] for line in lines if " hook " in line]
     rules = [line for line in lines if line.startswith("add rule") and line.split()[4] in hooked]
@@ -56,35 +56,35 @@ def test_rules_live_as_long_as_the_lease() -> None:
     assert all(" meta nfproto @u.live " in line for line in rules if " swallow " not in line)
 
 
-def test_what_is_there_already_is_filled_anew() -> None:
-    lines = text_of(PacketMatch(hosts=(*ONE, *ONE))).splitlines()
+def test_existing_sets_and_chains_are_flushed() -> None:
+    lines = render_ruleset(PacketMatch(hosts=(*SINGLE_HOST, *SINGLE_HOST))).splitlines()
     for line in (line for line in lines if line.startswith(("add set", "add chain"))):
         assert " ".join(["flush", *line.split()[1:5]]) == lines[lines.index(line) + 1]
 
 
-def test_the_kernel_is_told_of_all_later_ends_in_the_same_second() -> None:
+def test_lease_ends_in_the_same_second_are_renewed_at_the_same_time() -> None:
     ends = [number / 2 for number in range(200, 220)]
-    told = {first: next(end for end in ends if needs_renewal(first, end)) for first in (100.1, 100.6, 100.9)}
-    assert set(told.values()) == {101.0}
+    renewals = {first: next(end for end in ends if needs_renewal(first, end)) for first in (100.1, 100.6, 100.9)}
+    assert set(renewals.values()) == {101.0}
     assert not needs_renewal(101.0, 101.5)
 
 
-def test_ports_of_the_other_end_and_of_this_node() -> None:
-    called = PacketMatch(ports=((80, 80), (90, 99), (95, 120)))
-    assert rules_of(called, "output") == [
+def test_remote_and_local_ports_are_matched() -> None:
+    remote = PacketMatch(ports=((80, 80), (90, 99), (95, 120)))
+    assert chain_rules(remote, "output") == [
         'meta nfproto @u.live oifname != "lo" meta l4proto @with_ports th dport @u.ports counter name u.outgoing '
         "meta mark set 1918985844 notrack goto away"
     ]
-    assert rules_of(called, "input") == [
+    assert chain_rules(remote, "input") == [
         'meta nfproto @u.live iifname != "lo" meta l4proto @with_ports th sport @u.ports counter name u.incoming drop'
     ]
-    assert "add element inet t u.ports { 80, 90-120 }" in text_of(called)
-    served = PacketMatch(local_ports=((80, 80),), protocol="tcp", interface="eth0")
-    assert rules_of(served, "output") == [
+    assert "add element inet t u.ports { 80, 90-120 }" in render_ruleset(remote)
+    local = PacketMatch(local_ports=((80, 80),), protocol="tcp", interface="eth0")
+    assert chain_rules(local, "output") == [
         'meta nfproto @u.live oifname "eth0" meta l4proto tcp th sport 80 counter name u.outgoing '
         "meta mark set 1918985844 notrack goto away"
     ]
-    assert rules_of(served, "forward_in") == [
+    assert chain_rules(local, "forward_in") == [
         'meta nfproto @u.live iifname "eth0" meta l4proto tcp th dport 80 counter name u.incoming drop'
     ]
 
@@ -92,11 +92,11 @@ def test_ports_of_the_other_end_and_of_this_node() -> None:
 def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
     networks = (ipaddress.ip_network("10.0.0.0/8"), ipaddress.ip_network("fd00::/8"))
     traffic = PacketMatch(hosts=networks, protocol="icmp")
-    assert rules_of(traffic, "input") == [
+    assert chain_rules(traffic, "input") == [
         "meta nfproto @u.live meta l4proto @icmp ip saddr @u.hosts4 counter name u.incoming drop",
         "meta nfproto @u.live meta l4proto @icmp ip6 saddr @u.hosts6 counter name u.incoming drop",
     ]
-    assert "add element inet t u.hosts4 { 10.0.0.0/8 }" in text_of(traffic).splitlines()
+    assert "add element inet t u.hosts4 { 10.0.0.0/8 }" in render_ruleset(traffic).splitlines()
     assert render_host_sets("t", "u", networks[:1]).splitlines() == [
         "add table inet t",
         "add set inet t u.hosts4 { type ipv4_addr; flags interval; auto-merge; }",
@@ -107,24 +107,24 @@ def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
     ]
 
 
-def test_one_address_needs_no_set_unless_its_name_may_lead_elsewhere() -> None:
-    (rule,) = rules_of(PacketMatch(hosts=ONE), "input")
+def test_a_single_address_needs_no_set_unless_it_comes_from_a_host_name() -> None:
+    (rule,) = chain_rules(PacketMatch(hosts=SINGLE_HOST), "input")
     assert rule == "meta nfproto @u.live ip saddr 198.51.100.7 counter name u.incoming drop"
-    assert len(rules_of(PacketMatch(hosts=ONE, has_host_names=True), "input")) == 2
+    assert len(chain_rules(PacketMatch(hosts=SINGLE_HOST, has_host_names=True), "input")) == 2
 
 
-def test_one_way_has_no_chains_for_the_other() -> None:
-    text = text_of(PacketMatch(ports=((1, 1),), incoming=False))
+def test_a_one_way_fault_has_no_chains_for_the_other_direction() -> None:
+    text = render_ruleset(PacketMatch(ports=((1, 1),), incoming=False))
     assert "hook output" in text
     assert "hook input" not in text
 
 
-def test_what_this_node_sends_vanishes_without_an_error() -> None:
-    lines = text_of(PacketMatch(ports=((1, 1),)), drop_action(12.5)).splitlines()
+def test_outgoing_packets_are_dropped_without_an_error_for_the_sender() -> None:
+    lines = render_ruleset(PacketMatch(ports=((1, 1),)), drop_action(12.5)).splitlines()
     assert "add chain inet t u.output { type route hook output priority -300; policy accept; }" in lines
-    lost = "numgen random mod 1000000 < 125000 counter name u.outgoing"
-    assert f"add rule inet t u.do_outgoing {lost} drop" in lines, "forwarded"
-    assert f"add rule inet t u.do_own {lost} meta mark set 1918985844 notrack goto away" in lines
+    loss_match = "numgen random mod 1000000 < 125000 counter name u.outgoing"
+    assert f"add rule inet t u.do_outgoing {loss_match} drop" in lines, "forwarded"
+    assert f"add rule inet t u.do_own {loss_match} meta mark set 1918985844 notrack goto away" in lines
     assert sum(line.endswith(" counter name u.passed") for line in lines) == 3
 
 
@@ -138,7 +138,7 @@ def test_resets_are_not_answered() -> None:
     )
 
 
-def test_names_of_two_peers_or_two_uses_differ() -> None:
+def test_names_differ_between_peers_and_between_injections() -> None:
     names = {injection_name("partition", key, target) for key in "cd" for target in "ef"}
     assert len(names) == 4
     assert table_name("a") != table_name("b")
@@ -151,25 +151,31 @@ def test_a_comment_is_one_quoted_string() -> None:
     assert len(comment.encode()) <= 120
 
 
-def test_a_comment_tells_fault_and_key() -> None:
+def test_a_comment_holds_the_fault_and_the_key() -> None:
     assert parse_comment(format_comment("task/1/0/here/1#0", "partition")) == ("partition", "task/1/0/here/1#0")
     assert parse_comment("") == ("", "")
 
 
 def test_counters_are_the_effect() -> None:
-    found = {"incoming": (2, 120), "outgoing": (3, 180), "passed": (7, 1), "dropped": (0, 0)}
-    assert effect_from_counters(found) == {"touched": 5, "packets_in": 2, "packets_out": 3, "bytes": 300, "passed": 7}
+    counters = {"incoming": (2, 120), "outgoing": (3, 180), "passed": (7, 1), "dropped": (0, 0)}
+    assert effect_from_counters(counters) == {
+        "touched": 5,
+        "packets_in": 2,
+        "packets_out": 3,
+        "bytes": 300,
+        "passed": 7,
+    }
     assert effect_from_counters({}) == {"touched": 0}
 
 
-def test_ports_are_put_together() -> None:
+def test_port_ranges_are_merged() -> None:
     assert merge_port_ranges(((5, 9), (1, 3), (4, 4), (8, 12), (20, 20))) == ((1, 12), (20, 20))
 
 
 # ---- queues
 
 
-def test_classes_lead_to_the_one_of_both_parts() -> None:
+def test_a_packet_that_is_both_limited_and_delayed_gets_the_combined_class() -> None:
     assert tc.class_transitions("9abc:", tc.LIMIT) == [("9abc:20", "9abc:30"), ("", "9abc:10")]
     assert classifying_statements(tc.class_transitions("9abc:", tc.DELAY)) == (
         "counter name outgoing",
@@ -184,7 +190,7 @@ def test_two_peers_have_two_handles() -> None:
     assert all(0x8000 <= int(handle.removesuffix(":"), 16) < 0xFFFF for handle in handles)
 
 
-# ---- the net
+# ---- the self-isolation check
 
 
 @pytest.mark.parametrize(
@@ -199,7 +205,7 @@ def test_two_peers_have_two_handles() -> None:
         PacketMatch(interface="eth0", ports=((7480, 7480),)),
     ],
 )
-def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
+def test_traffic_of_the_peers_own_cluster_is_refused(traffic: PacketMatch) -> None:
     with pytest.raises(Refused, match="cut this peer off from its own cluster") as refused:
         self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
     assert "disarm: [selfHarm]" in refused.value.hint
@@ -209,7 +215,7 @@ def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
 @pytest.mark.parametrize(
     "traffic",
     [
-        PacketMatch(hosts=ONE),
+        PacketMatch(hosts=SINGLE_HOST),
         PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), ports=((5432, 5432),)),
         PacketMatch(hosts=(ipaddress.ip_network("192.0.2.0/24"),), protocol="udp"),
         PacketMatch(ports=((80, 80), (50_051, 50_051))),
@@ -218,7 +224,7 @@ def test_the_own_cluster_is_not_touched(traffic: PacketMatch) -> None:
         PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((5432, 5432),)),
     ],
 )
-def test_other_traffic_may_be_touched(traffic: PacketMatch) -> None:
+def test_other_traffic_is_allowed(traffic: PacketMatch) -> None:
     self_isolation_check.check_packet_match(traffic, own=True, cluster=CLUSTER, ephemeral=EPHEMERAL)
 
 
@@ -227,7 +233,7 @@ def test_other_traffic_may_be_touched(traffic: PacketMatch) -> None:
     [PacketMatch(), PacketMatch(interface="eth0", protocol="udp"), PacketMatch(hosts=(ipaddress.ip_network("::/0"),))],
 )
 @pytest.mark.parametrize("own", [True, False])
-def test_everything_is_touched_by_nobody(traffic: PacketMatch, own: bool) -> None:
+def test_matching_all_traffic_is_always_refused(traffic: PacketMatch, own: bool) -> None:
     with pytest.raises(Refused, match="neither a host nor a port"):
         self_isolation_check.check_packet_match(traffic, own=own, cluster=[], ephemeral=EPHEMERAL)
 
@@ -240,38 +246,37 @@ def test_loopback_is_not_cut_off(text: str) -> None:
         )
 
 
-def test_the_ports_of_the_cluster_on_loopback_count() -> None:
-    known, named = self_isolation_check.split_cluster_addresses(
+def test_cluster_ports_are_protected_on_loopback_too() -> None:
+    addresses, host_names = self_isolation_check.split_cluster_addresses(
         ["192.0.2.7:7480", "[2001:db8::7]:7481", "node-2.test:7482"]
     )
-    assert named == [("node-2.test", 7482)]
-    assert (ipaddress.ip_address("2001:db8::7"), 7481) in known
-    here = PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((7482, 7482),))
+    assert host_names == [("node-2.test", 7482)]
+    assert (ipaddress.ip_address("2001:db8::7"), 7481) in addresses
+    loopback = PacketMatch(hosts=(ipaddress.ip_network("127.0.0.1"),), ports=((7482, 7482),))
     with pytest.raises(Refused, match="own cluster"):
-        self_isolation_check.check_packet_match(here, own=True, cluster=known, ephemeral=EPHEMERAL)
+        self_isolation_check.check_packet_match(loopback, own=True, cluster=addresses, ephemeral=EPHEMERAL)
 
 
 # ---- names
 
 
-def test_a_name_that_no_resolver_answers_for_is_unknown_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that waited for the resolver could not be cancelled meanwhile."""
-    answered, asked = threading.Event(), []
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: asked.append(name) or (answered.wait(30) and []))
+def test_a_hanging_name_lookup_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A run cannot be cancelled while it waits for the resolver."""
+    release = threading.Event()
+    lookups = []
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: lookups.append(name) or (release.wait(30) and []))
     monkeypatch.setattr(limits, "HOST_LOOKUP_TIMEOUT", 0.05)
     try:
         with pytest.raises(NotFound, match=r"db\.test cannot be resolved: the lookup timed out"):
             resolve_names_blocking(["db.test"] * 60)
     finally:
-        answered.set()
+        release.set()
     host_resolver._RESOLVER_POOL.submit(int).result()
-    assert len(asked) <= limits.MAX_TARGET_LOOKUPS, "the next caller does not wait for the rest"
+    assert len(lookups) <= limits.MAX_TARGET_LOOKUPS, "the next caller does not wait for the remaining lookups"
 
 
-def test_a_name_without_a_namespace_is_found_out_before_anything_is_done(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stale_namespace_name_is_detected_before_injection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(netns, "NAMED_NAMESPACES_DIR", str(tmp_path))
-    (tmp_path / "stale").touch()  # `ip netns add` of another mount namespace leaves this to be seen
+    (tmp_path / "stale").touch()  # This is how `ip netns add` in another mount namespace appears here.
     with pytest.raises(netns.NamespaceGoneError, match="stale appears to this process as an empty file"):
         netns.named_namespace("stale")

@@ -1,4 +1,4 @@
-"""Faults of the operator: the examples work, and what is not the operator's own is not run."""
+"""Tests of plug-in faults: the examples work, and files that other users could change are not run."""
 
 from __future__ import annotations
 
@@ -30,11 +30,12 @@ from tests.support.faults.executor_driver import undo_open_records
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "plugins"
 NODE = NodeContext("a", ())
-KEY, TARGET = "t/1/0/a/1#0", "plugin:maintenance-page"
+KEY = "t/1/0/a/1#0"
+TARGET = "plugin:maintenance-page"
 
 
-class Stage:
-    """A folder of plug-ins with the example in it, and what is done with it."""
+class PluginFolder:
+    """A plug-in folder that contains the example, with helpers to edit and inject it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / "plugins"
@@ -46,8 +47,8 @@ class Stage:
         self.host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=folder, plugins=self.folder)
         self.fault: Fault = build_fault(self.host, "custom")
 
-    def script(self, part: str, text: str) -> None:
-        path = self.folder / "maintenance-page" / part
+    def script(self, name: str, text: str) -> None:
+        path = self.folder / "maintenance-page" / name
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
 
@@ -59,14 +60,14 @@ class Stage:
 
 
 @pytest.fixture
-def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stage:
+def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PluginFolder:
     # A busy machine starts programs slowly.
     for limit in ("REVERT_TIMEOUT_SECONDS", "_LEFTOVER_KILL_TIMEOUT_SECONDS", "_KILL_WAIT_SECONDS"):
         monkeypatch.setattr(executables, limit, 15.0)
-    return Stage(tmp_path)
+    return PluginFolder(tmp_path)
 
 
-async def test_the_example_goes_on_and_off(stage: Stage) -> None:
+async def test_the_example_is_injected_and_reverted(stage: PluginFolder) -> None:
     assert stage.fault.unsupported_reason() is None
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     await stage.inject()
@@ -76,13 +77,13 @@ async def test_the_example_goes_on_and_off(stage: Stage) -> None:
     assert await stage.fault.revert(KEY, TARGET) == {"touched": 1}
 
 
-async def test_what_a_revert_that_was_broken_off_did_counts(stage: Stage) -> None:
+async def test_the_effect_of_a_cancelled_revert_is_counted(stage: PluginFolder) -> None:
     stage.script("revert", """[ -e "$0.begun" ] && exit 0; touch "$0.begun"; sleep 0.2; echo '{"touched": 5}'""")
     await stage.inject()
     begun = stage.folder / "maintenance-page" / "revert.begun"
     reverting = asyncio.create_task(stage.fault.revert(KEY, TARGET))
     async with asyncio.timeout(10):
-        while not begun.exists():  # noqa: ASYNC110 - a file tells nobody
+        while not begun.exists():  # noqa: ASYNC110 - a file has no event to wait for
             await asyncio.sleep(0.01)
     reverting.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -90,7 +91,7 @@ async def test_what_a_revert_that_was_broken_off_did_counts(stage: Stage) -> Non
     assert await stage.fault.revert(KEY, TARGET) == {"touched": 5}
 
 
-async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> None:
+async def test_a_plugin_is_reverted_without_the_peer(stage: PluginFolder, tmp_path: Path) -> None:
     journal = UndoJournal(tmp_path)
     with journal.lock(1.0):
         journal.record_open("t/1/0/a/1", "continuous", stage.steps())
@@ -101,7 +102,7 @@ async def test_it_is_reverted_without_the_peer(stage: Stage, tmp_path: Path) -> 
     journal.close()
 
 
-async def test_what_inject_leaves_running_ends_with_it(stage: Stage) -> None:
+async def test_revert_kills_the_processes_that_inject_left_running(stage: PluginFolder) -> None:
     stage.script("inject", "sleep 600 >/dev/null 2>&1 &")
     await stage.inject()
     token = process_tree.make_token(stage.host.owner_id, KEY, TARGET)
@@ -110,7 +111,7 @@ async def test_what_inject_leaves_running_ends_with_it(stage: Stage) -> None:
     assert process_tree.stressor_pids(token) == []
 
 
-async def test_one_that_fails_says_why(stage: Stage) -> None:
+async def test_a_failing_plugin_reports_its_output(stage: PluginFolder) -> None:
     stage.flag.write_text("somebody else's")
     with pytest.raises(InjectionFailed, match=r"cannot set the flag .*: File exists"):
         await stage.inject()
@@ -121,7 +122,7 @@ async def test_one_that_fails_says_why(stage: Stage) -> None:
         await stage.fault.revert(KEY, TARGET)
 
 
-async def test_a_revert_that_hangs_is_given_up(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hanging_revert_times_out(stage: PluginFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.2)
     await stage.inject()
     stage.script("revert", "sleep 600")
@@ -129,15 +130,17 @@ async def test_a_revert_that_hangs_is_given_up(stage: Stage, monkeypatch: pytest
         await stage.fault.revert(KEY, TARGET)
 
 
-async def test_a_service_that_revert_starts_again_is_left_running(stage: Stage) -> None:
+async def test_a_service_that_revert_starts_again_is_left_running(stage: PluginFolder) -> None:
     await stage.inject()
     pid_file = stage.folder.parent / "pid"
     stage.script("revert", f"sleep 60 & echo $! >{pid_file}; echo '{{\"touched\": 2}}'")
     assert await stage.fault.revert(KEY, TARGET) == {"touched": 2}
-    os.kill(int(pid_file.read_text()), signal.SIGKILL)  # it is there: else this fails
+    os.kill(int(pid_file.read_text()), signal.SIGKILL)  # This raises if the service is no longer running.
 
 
-async def test_a_revert_whose_output_outlives_it_holds_nobody_up(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_revert_times_out_even_if_a_child_keeps_its_output_open(
+    stage: PluginFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(executables, "REVERT_TIMEOUT_SECONDS", 0.5)
     await stage.inject()
     pid_file = stage.folder.parent / "pid"
@@ -149,13 +152,13 @@ async def test_a_revert_whose_output_outlives_it_holds_nobody_up(stage: Stage, m
     os.kill(int(pid_file.read_text()), signal.SIGKILL)
 
 
-def test_what_others_could_change_is_not_run(stage: Stage) -> None:
+def test_files_that_other_users_could_change_are_not_run(stage: PluginFolder) -> None:
     folder = stage.folder / "maintenance-page"
-    for place in (folder / "inject", folder, stage.folder):
-        place.chmod(0o777)
+    for path in (folder / "inject", folder, stage.folder):
+        path.chmod(0o777)
         with pytest.raises(Refused, match="can be changed by other users"):
             stage.fault.resolve(stage.parameters, NODE)
-        place.chmod(0o755)
+        path.chmod(0o755)
     (folder / "revert").rename(folder / "elsewhere")
     (folder / "revert").symlink_to(folder / "elsewhere")
     with pytest.raises(Refused, match="is a symbolic link"):
@@ -163,7 +166,7 @@ def test_what_others_could_change_is_not_run(stage: Stage) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
-def test_a_folder_that_others_could_exchange_is_not_used(stage: Stage) -> None:
+def test_a_folder_that_other_users_could_replace_is_not_used(stage: PluginFolder) -> None:
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     home = stage.folder.parent
     os.chown(home, 65534, 65534)
@@ -172,7 +175,7 @@ def test_a_folder_that_others_could_exchange_is_not_used(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("name", ["other", "..", "maintenance-page/inject", ""])
-def test_only_what_is_there_by_its_name(stage: Stage, name: str) -> None:
+def test_only_the_exact_name_of_an_existing_plugin_is_accepted(stage: PluginFolder, name: str) -> None:
     with pytest.raises(RaftchaosError) as error:
         stage.fault.resolve(stage.fault.decode({"plugin": name}), NODE)
     if name == "other":
@@ -180,13 +183,13 @@ def test_only_what_is_there_by_its_name(stage: Stage, name: str) -> None:
         assert "available: maintenance-page" in str(error.value)
 
 
-def test_a_peer_without_a_folder_allows_none(tmp_path: Path) -> None:
+def test_a_peer_without_a_plugin_folder_supports_no_plugins(tmp_path: Path) -> None:
     host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path)
     assert "--plugins" in build_fault(host, "custom").unsupported_reason()
 
 
 @pytest.mark.parametrize(
-    ("said", "counts"),
+    ("output", "counts"),
     [
         ("", {"touched": 0}),
         ("words", {"touched": 0}),
@@ -194,15 +197,15 @@ def test_a_peer_without_a_folder_allows_none(tmp_path: Path) -> None:
         ('first\n{"touched": 3, "bytes": 9, "bad": -1, "x": "y"}\n', {"touched": 3, "bytes": 9}),
     ],
 )
-def test_counts_of_the_last_line(said: str, counts: dict[str, int]) -> None:
-    assert executables.parse_counters(said) == counts
+def test_counters_are_parsed_from_the_last_line(output: str, counts: dict[str, int]) -> None:
+    assert executables.parse_counters(output) == counts
 
 
 # ---- Python packages
 
 
 def install(folder: Path, *names: str) -> None:
-    """As pip would: the example's module, and its entry points."""
+    """Install the example's module and its entry points as pip would."""
     shutil.copy(EXAMPLES / "python" / "raftchaos_flag_file.py", folder)
     info = folder / "raftchaos_flag_file-1.0.dist-info"
     info.mkdir()
@@ -228,7 +231,7 @@ def loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     sys.modules.pop("raftchaos_flag_file", None)
 
 
-async def test_a_package_brings_its_fault(loaded: dict[str, str], tmp_path: Path) -> None:
+async def test_a_package_provides_its_fault(loaded: dict[str, str], tmp_path: Path) -> None:
     assert list(FAULTS) == sorted(FAULTS)
     assert "must be a FaultType named another_name" in loaded["another_name"]
     host = Host(proxy=FakeDataPlane(SystemClock()), data_dir=tmp_path)
@@ -259,10 +262,10 @@ def test_a_package_that_is_gone_leaves_its_record_open(tmp_path: Path) -> None:
     journal.close()
 
 
-def test_the_command_line_knows_it(tmp_path: Path) -> None:
+def test_the_command_line_lists_the_fault_of_a_package(tmp_path: Path) -> None:
     install(tmp_path, "flag_file")
     path = os.pathsep.join([str(tmp_path), os.environ.get("PYTHONPATH", ""), str(EXAMPLES.parents[1])])
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-m", "raftchaos.cli.main", "fault", "types", "flag_file", "-o", "json"],
         env={**os.environ, "PYTHONPATH": path},
         capture_output=True,
@@ -270,4 +273,4 @@ def test_the_command_line_knows_it(tmp_path: Path) -> None:
         timeout=60,
         check=True,
     )
-    assert json.loads(done.stdout)["parameters"][0]["name"] == "path"
+    assert json.loads(process.stdout)["parameters"][0]["name"] == "path"

@@ -1,4 +1,4 @@
-"""The proxy before a port of a pod, while faults come and go. The pod's network is that of this process."""
+"""Tests of the proxy in front of a pod's port while faults start and end. The pod shares this process's network."""
 
 from __future__ import annotations
 
@@ -30,24 +30,22 @@ async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch, require: Callable[[bool, str], None]
 ) -> None:
     require(os.geteuid() == 0, "the rights of root")
-    monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda _wanted, _pods: [netns.own_namespace()])
+    monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda _parameters, _pods: [netns.own_namespace()])
     proxy = ProxySupervisor(data_dir / "proxy", SystemClock())
     host = Host(proxy=proxy, data_dir=data_dir)
-    ports = PodRedirector(host, "latency")
-    (target,) = ports.resolve([Pod("shop", "web", "uid-1", "app", "node-1", (80,))])
+    redirector = PodRedirector(host, "latency")
+    (target,) = redirector.resolve([Pod("shop", "web", "uid-1", "app", "node-1", (80,))])
     await proxy.start()
     try:
         for _ in range(20):
-            await ports.acquire_proxy(target)
-            await asyncio.gather(ports.release_proxy(target), ports.acquire_proxy(target))
+            await redirector.acquire_proxy(target)
+            await asyncio.gather(redirector.release_proxy(target), redirector.acquire_proxy(target))
             listener = host.pod_ports[target].listener
             assert listener is not None
             _, writer = await asyncio.open_connection("127.0.0.1", listener.getsockname()[1])
             writer.close()
-            closing, opening = (
-                asyncio.create_task(ports.release_proxy(target)),
-                asyncio.create_task(ports.acquire_proxy(target)),
-            )
+            closing = asyncio.create_task(redirector.release_proxy(target))
+            opening = asyncio.create_task(redirector.acquire_proxy(target))
             await asyncio.sleep(0)
             opening.cancel()
             await asyncio.wait([closing, opening])
@@ -60,13 +58,13 @@ async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
 
 @pytest.fixture
 def reached(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The networks of pods that are entered. Number 1 cannot be."""
+    """The inodes of the pod network namespaces that have been entered. Entering inode 1 fails."""
     entered: list[int] = []
 
-    def inside(place: NetNamespace, _: object) -> dict[str, str]:
-        if place.inode == 1:
+    def call_in(namespace: NetNamespace, _: object) -> dict[str, str]:
+        if namespace.inode == 1:
             raise CommandError("no answer in time")
-        entered.append(place.inode)
+        entered.append(namespace.inode)
         return {}
 
     monkeypatch.setattr(
@@ -74,7 +72,7 @@ def reached(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         "resolve_namespaces",
         lambda _, pods: [NetNamespace(int(pods[0].uid), "/proc/1/ns/net", str(pods[0]))],
     )
-    monkeypatch.setattr(netns, "call_in", inside)
+    monkeypatch.setattr(netns, "call_in", call_in)
     return entered
 
 
@@ -83,61 +81,71 @@ def pods_of(number: int) -> tuple[Pod, ...]:
 
 
 @pytest.mark.usefixtures("reached")
-async def test_a_fault_that_is_given_up_leaves_no_socket(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    made, begun, given_up = [], threading.Event(), threading.Event()
+async def test_a_cancelled_fault_leaves_no_socket_open(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sockets = []
+    begun = threading.Event()
+    cancelled = threading.Event()
 
     def listener(_: NetNamespace) -> socket.socket:
         begun.set()
-        assert given_up.wait(30)
-        made.append(socket.create_server(("127.0.0.1", 0)))
-        return made[0]
+        assert cancelled.wait(30)
+        sockets.append(socket.create_server(("127.0.0.1", 0)))
+        return sockets[0]
 
     monkeypatch.setattr(inbound_redirect, "_listen_in_pod", listener)
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
-    ports = PodRedirector(host, "latency")
-    (target,) = ports.resolve(pods_of(2))
-    opening = asyncio.create_task(ports.acquire_proxy(target))
+    redirector = PodRedirector(host, "latency")
+    (target,) = redirector.resolve(pods_of(2))
+    opening = asyncio.create_task(redirector.acquire_proxy(target))
     assert await asyncio.to_thread(begun.wait, 30)
     opening.cancel()
-    given_up.set()
+    cancelled.set()
     await asyncio.wait([opening])
-    assert (opening.cancelled(), made[0].fileno(), host.pod_ports) == (True, -1, {})
+    assert (opening.cancelled(), sockets[0].fileno(), host.pod_ports) == (True, -1, {})
 
 
-async def test_a_pod_that_cannot_be_reached_keeps_no_other_from_its_lease(
+async def test_an_unreachable_pod_does_not_block_the_lease_renewal_of_others(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch, reached: list[int]
 ) -> None:
-    monkeypatch.setattr(inbound_redirect, "install_rules", lambda _said, _fds: [None])
+    monkeypatch.setattr(inbound_redirect, "install_rules", lambda _rules, _fds: [None])
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
-    ports, now = PodRedirector(host, "latency"), SystemClock().boot()
+    redirector = PodRedirector(host, "latency")
+    now = SystemClock().boot()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         for number in (1, 2):
-            (target,) = ports.resolve(pods_of(number))
-            ports.undo_steps("run#0", target)
+            (target,) = redirector.resolve(pods_of(number))
+            redirector.undo_steps("run#0", target)
             host.pod_ports[target] = PodPort(netns.own_namespace(), 80, listener)
-            await ports.start_redirect("run#0", target, now + 10)
+            await redirector.start_redirect("run#0", target, now + 10)
         with pytest.raises(InjectionFailed, match="no answer in time"):
-            await ports.renew(now + 20)
+            await redirector.renew(now + 20)
     assert reached == [2]
 
 
 @pytest.mark.usefixtures("reached")
-def test_the_kubelets_probes_are_spared_unless_the_experiment_means_them(data_dir: Path) -> None:
+def test_kubelet_probes_are_exempt_unless_the_safety_net_is_disarmed(data_dir: Path) -> None:
     host = Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir)
     fault = build_proxy_fault("latency", host)
-    known, elsewhere, sealed = KubeletProbe(80, "/up"), KubeletProbe(81, "/up"), KubeletProbe(80, "/up", tls=True)
-    for disarmed, probes, spared, told in (
-        ((), (known, elsewhere), (known,), None),
-        ((), (known, sealed), (known,), "also affects the kubelet's probes at web-2.shop:80, as they use TLS"),
-        ((KUBELET_PROBES_SAFETY_NET,), (known, sealed), (), None),
+    plain = KubeletProbe(80, "/up")
+    other_port = KubeletProbe(81, "/up")
+    encrypted = KubeletProbe(80, "/up", tls=True)
+    for disarmed, probes, exempt, warning in (
+        ((), (plain, other_port), (plain,), None),
+        ((), (plain, encrypted), (plain,), "also affects the kubelet's probes at web-2.shop:80, as they use TLS"),
+        ((KUBELET_PROBES_SAFETY_NET,), (plain, encrypted), (), None),
     ):
         pods = tuple(replace(pod, probes=probes) for pod in pods_of(2))
         (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", (), disarmed, pods=pods))
-        assert (fault._pod_redirector.exempt_probes(target), fault.dry_run(fault.decode({}), target)) == (spared, told)
+        assert (fault._pod_redirector.exempt_probes(target), fault.dry_run(fault.decode({}), target)) == (
+            exempt,
+            warning,
+        )
 
 
-def test_pods_whose_names_are_cut_do_not_share_a_proxy(data_dir: Path, reached: list[int]) -> None:
-    """Not even with names that were chosen for it: these have the same CRC-32."""
-    ports = PodRedirector(Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir), "latency")
+def test_pods_with_truncated_names_do_not_share_a_proxy(data_dir: Path, reached: list[int]) -> None:
+    """This holds even for names chosen to collide: these two have the same CRC-32."""
+    redirector = PodRedirector(
+        Host(proxy=ProxySupervisor(data_dir / "proxy", SystemClock()), data_dir=data_dir), "latency"
+    )
     pods = [Pod("shop", name, "2", "app", "node-1") for name in ("web-ff81d0f447", "web-69d19deb1c")]
-    assert len(set(ports.resolve_calls(pods, f"{'a' * 60}.localhost", terminate_tls=False))) == 2
+    assert len(set(redirector.resolve_calls(pods, f"{'a' * 60}.localhost", terminate_tls=False))) == 2

@@ -1,4 +1,4 @@
-"""The executor and the undo plans against the real proxy process: what is measured is what a client sees."""
+"""Tests of the executor and of undo plans against the real proxy process, measured from a client's side."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ RUN = "t/1/0/a/1"
 
 
 @dataclass
-class Standing:
+class RunningReaper:
     running: bool = True
     lease_end: float = float("inf")
 
 
-class Stage:
+class ProxiedService:
     """An HTTP service, a real proxy process in front of it, and an executor."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -50,7 +50,7 @@ class Stage:
             for name in ("http_error", "latency", "reset_peer", "bandwidth", "limit_data", "http_modify")
         }
         self.executor = FaultExecutor(
-            host, node="a", clock=CLOCK, reaper=Standing(), proxies=self.proxies.names, faults=faults
+            host, node="a", clock=CLOCK, reaper=RunningReaper(), proxies=self.proxies.names, faults=faults
         )
         self.address = ("", 0)
 
@@ -70,16 +70,16 @@ class Stage:
         writer.close()
 
     async def get(self, before: bytes = b"") -> tuple[str, float]:
-        """The status that a client gets ("reset" for a reset), and how long it took. `before` comes first."""
+        """Return the status of a request ("reset" for a reset) and its duration. `before` is sent ahead of it."""
         began = CLOCK.boot()
         try:
             reader, writer = await asyncio.open_connection(*self.address)
             writer.write(before + b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-            answer = await reader.read()
+            response = await reader.read()
             writer.close()
         except ConnectionResetError:
             return "reset", CLOCK.boot() - began
-        return answer[9:12].decode(), CLOCK.boot() - began
+        return response[9:12].decode(), CLOCK.boot() - began
 
     async def start(self, fault: str, **parameters: object) -> None:
         step = one_step(fault, parameters)
@@ -98,49 +98,55 @@ def one_step(fault: str, parameters: dict[str, object]) -> ResolvedStep:
 
 
 @pytest.fixture
-async def stage(data_dir: Path) -> AsyncIterator[Stage]:
-    made = Stage(data_dir)
-    await made.open()
-    yield made
-    await made.close()
+async def stage(data_dir: Path) -> AsyncIterator[ProxiedService]:
+    service = ProxiedService(data_dir)
+    await service.open()
+    yield service
+    await service.close()
 
 
-FAULTY = [("latency", {"latencyMs": 300.0}), ("http_error", {"statusCode": 503}), ("reset_peer", {})]
+FAULT_CASES = [("latency", {"latencyMs": 300.0}), ("http_error", {"statusCode": 503}), ("reset_peer", {})]
 
 
-def bitten(fault: str, seen: tuple[str, float]) -> bool:
-    status, took = seen
-    return {"latency": status == "200" and took >= 0.3, "http_error": status == "503", "reset_peer": status == "reset"}[
-        fault
-    ]
+def is_affected(fault: str, outcome: tuple[str, float]) -> bool:
+    status, seconds = outcome
+    return {
+        "latency": status == "200" and seconds >= 0.3,
+        "http_error": status == "503",
+        "reset_peer": status == "reset",
+    }[fault]
 
 
-@pytest.mark.parametrize(("fault", "parameters"), FAULTY)
-async def test_a_fault_is_felt_counted_and_taken_back(stage: Stage, fault: str, parameters: dict[str, object]) -> None:
+@pytest.mark.parametrize(("fault", "parameters"), FAULT_CASES)
+async def test_a_fault_affects_clients_is_counted_and_is_reverted(
+    stage: ProxiedService, fault: str, parameters: dict[str, object]
+) -> None:
     assert (await stage.get())[0] == "200"
     await stage.start(fault, **parameters)
-    assert bitten(fault, await stage.get())
+    assert is_affected(fault, await stage.get())
     revert = await stage.executor.revert(RUN)
     assert revert.ok
     assert revert.effects[0]["touched"] >= 1
-    assert not bitten(fault, await stage.get())
+    assert not is_affected(fault, await stage.get())
 
 
-@pytest.mark.parametrize(("fault", "parameters"), FAULTY)
-async def test_an_undo_plan_takes_it_back_without_main(stage: Stage, fault: str, parameters: dict[str, object]) -> None:
+@pytest.mark.parametrize(("fault", "parameters"), FAULT_CASES)
+async def test_an_undo_plan_reverts_a_fault_without_the_main_process(
+    stage: ProxiedService, fault: str, parameters: dict[str, object]
+) -> None:
     await stage.start(fault, **parameters)
-    assert bitten(fault, await stage.get())
+    assert is_affected(fault, await stage.get())
     journal = UndoJournal(stage.data_dir)
     with journal.lock(5):
         assert await asyncio.to_thread(undo_open_records, journal) == {}
     journal.close()
-    assert not bitten(fault, await stage.get())
+    assert not is_affected(fault, await stage.get())
     await until(lambda: RUN in stage.executor.reverted_runs())
     assert stage.executor.reverted_runs()[RUN][0]["touched"] >= 1
     assert (await stage.executor.revert(RUN)).effects[0]["touched"] >= 1
 
 
-async def test_what_is_on_is_reverted_by_hand(stage: Stage) -> None:
+async def test_an_active_fault_can_be_reverted_manually(stage: ProxiedService) -> None:
     await stage.start("http_error", statusCode=503)
     assert (await stage.get())[0] == "503"
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((RUN,), {})
@@ -150,7 +156,7 @@ async def test_what_is_on_is_reverted_by_hand(stage: Stage) -> None:
     assert await asyncio.to_thread(revert_all, stage.data_dir) == OfflineRevertResult((), {})
 
 
-async def test_a_fault_of_http_tells_what_it_could_not_look_into(stage: Stage) -> None:
+async def test_an_http_fault_reports_a_protocol_that_it_cannot_parse(stage: ProxiedService) -> None:
     await stage.start("http_error")
     await stage.get(before=b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
     await stage.executor.revert(RUN)
@@ -169,8 +175,8 @@ async def test_a_fault_of_http_tells_what_it_could_not_look_into(stage: Stage) -
         ({"probability": 0}, "2 let through"),
     ],
 )
-async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
-    stage: Stage, parameters: dict[str, Any], why: str
+async def test_traffic_that_a_fault_left_alone_is_not_reported_as_missing(
+    stage: ProxiedService, parameters: dict[str, Any], why: str
 ) -> None:
     await stage.start("http_error", **parameters)
     for _ in range(2):
@@ -207,8 +213,8 @@ async def test_traffic_that_a_fault_left_alone_is_not_said_to_be_missing(
         ),
     ],
 )
-async def test_traffic_that_a_fault_did_not_change_is_not_said_to_be_missing(
-    stage: Stage, type_: str, parameters: dict[str, Any], why: str
+async def test_traffic_that_a_fault_did_not_change_is_not_reported_as_missing(
+    stage: ProxiedService, type_: str, parameters: dict[str, Any], why: str
 ) -> None:
     await stage.start(type_, **parameters)
     assert (await stage.get())[0] == "200"
@@ -216,7 +222,7 @@ async def test_traffic_that_a_fault_did_not_change_is_not_said_to_be_missing(
     assert stage.executor.describe_ineffective_faults(RUN).startswith(why)
 
 
-async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic(stage: Stage) -> None:
+async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic(stage: ProxiedService) -> None:
     await stage.start("http_error")
     reader, writer = await asyncio.open_connection(*stage.address)
     writer.write_eof()
@@ -227,23 +233,24 @@ async def test_a_connection_without_a_request_is_not_reported_as_missing_traffic
     assert stage.executor.describe_ineffective_faults(RUN).startswith(expected)
 
 
-async def test_requests_that_could_not_be_followed_are_told_also_by_a_fault_that_touched_others(stage: Stage) -> None:
+async def test_unparsable_requests_are_reported_even_if_the_fault_affected_others(stage: ProxiedService) -> None:
     await stage.start("http_error")
     await stage.get(before=b"POST / HTTP/1.1\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
     await stage.get()
     await stage.executor.revert(RUN)
-    told = "could not parse 2 requests after a message with an ambiguous length"
-    assert stage.executor.describe_ineffective_faults(RUN) == told
+    expected = "could not parse 2 requests after a message with an ambiguous length"
+    assert stage.executor.describe_ineffective_faults(RUN) == expected
 
 
-async def test_a_fault_of_http_is_refused_where_tls_hides_the_requests(stage: Stage) -> None:
+async def test_an_http_fault_is_refused_where_tls_hides_the_requests(stage: ProxiedService) -> None:
     await stage.start("http_error")
     assert (await stage.get(before=b"\x16\x03\x01"))[0] == "200"
     await stage.executor.revert(RUN)
     assert (
         stage.executor.describe_ineffective_faults(RUN) == "proxy web relays TLS, in which http_error sees no request"
     )
-    http_error, slow_cart = one_step("http_error", {}), one_step("latency", {"match": {"path": "/cart"}})
+    http_error = one_step("http_error", {})
+    slow_cart = one_step("latency", {"match": {"path": "/cart"}})
     for step in (http_error, slow_cart):
         with pytest.raises(Refused, match="proxy web relays TLS, in which"):
             await stage.executor.resolve(step)

@@ -1,4 +1,7 @@
-"""The reaper as a real process: main is killed, frozen, or loses its lease; what was open is reverted, once."""
+"""Tests of the real reaper process.
+
+When the main process is killed, freezes or loses its lease, the reaper reverts each open record once.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +27,10 @@ from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 RUN = "t/1/0/a/1"
 KEY = RUN + "#0@web"
-BOUND = 10 * limits.REVERT_BUDGET  # a reaper has to start first, on a machine that may be busy
-"""How long a test waits for what must have happened within `limits.REVERT`."""
+WAIT_SECONDS = 10 * limits.REVERT_BUDGET  # A reaper has to start first, possibly on a busy machine.
+"""The time that a test waits for an event that is due within `limits.REVERT_BUDGET`."""
 
-MAIN = """
+MAIN_SCRIPT = """
 import sys, time
 from pathlib import Path
 from raftchaos.faults.journal.store import UndoJournal
@@ -42,15 +45,15 @@ time.sleep(60)
 """
 
 
-def wait_until(condition: Callable[[], Any], what: str, timeout: float = BOUND) -> None:
+def wait_until(condition: Callable[[], Any], description: str, timeout: float = WAIT_SECONDS) -> None:
     deadline = time.monotonic() + timeout
     while not condition():
-        assert time.monotonic() < deadline, f"not within {timeout} s: {what}"
+        assert time.monotonic() < deadline, f"not within {timeout} s: {description}"
         time.sleep(0.01)
 
 
-class World:
-    """A data directory with one open record, a main that does nothing, a reaper, and the proxy it acts on."""
+class ReaperDriver:
+    """A data directory with its undo journal, an idle main process, a reaper, and the proxy that it acts on."""
 
     def __init__(self, data_dir: Path, proxy: FakeProxyProcess) -> None:
         self.data_dir = data_dir
@@ -67,7 +70,7 @@ class World:
         return key
 
     def start_main(self, mode: str = "idle") -> subprocess.Popen[str]:
-        main = self._child([sys.executable, "-c", MAIN, str(self.data_dir), mode])
+        main = self._child([sys.executable, "-c", MAIN_SCRIPT, str(self.data_dir), mode])
         assert main.stdout is not None
         assert main.stdout.readline().strip() in ("idle", "holding")
         return main
@@ -77,17 +80,17 @@ class World:
         command += ["--main-pid", str(main.pid), "--lease-end", repr(boot_clock() + lease if lease else 0.0)]
         reaper = self._child(command)
         if lease > 1:
-            wait_until(lambda: self.ask(do="hello"), "the reaper stands", 20)
+            wait_until(lambda: self.request(do="hello"), "the reaper is running", 20)
         return reaper
 
-    def ask(self, **message: Any) -> dict[str, Any]:
+    def request(self, **message: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection, contextlib.suppress(OSError):
             connection.settimeout(5)
             connection.connect(str(self.data_dir / "reaper.sock"))
             return wire.send_request(connection, {**message, "id": 1}, time.monotonic() + 5)
         return {}
 
-    def done_by(self, run: str = RUN) -> str:
+    def reverted_by(self, run: str = RUN) -> str:
         return self.journal.records()[run].reverted_by
 
     def _child(self, command: list[str]) -> subprocess.Popen[str]:
@@ -103,138 +106,138 @@ class World:
 
 
 @pytest.fixture
-def world(data_dir: Path, proxy: FakeProxyProcess) -> Iterator[World]:
-    made = World(data_dir, proxy)
-    yield made
-    made.close()
+def world(data_dir: Path, proxy: FakeProxyProcess) -> Iterator[ReaperDriver]:
+    driver = ReaperDriver(data_dir, proxy)
+    yield driver
+    driver.close()
 
 
-def test_a_main_that_is_killed_is_cleaned_up_after_and_then_the_reaper_ends(world: World) -> None:
+def test_the_reaper_reverts_and_exits_after_the_main_process_is_killed(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
     main.kill()
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert world.proxy.on == set()
     assert world.journal.records()[RUN].effects == ({"touched": 5, "bytes": 100},)
-    assert reaper.wait(BOUND) == 0
+    assert reaper.wait(WAIT_SECONDS) == 0
     assert world.journal.epoch >= 1
 
 
-def test_the_end_of_the_lease_undoes_without_hurting_main(world: World) -> None:
+def test_an_expired_lease_reverts_faults_without_killing_the_main_process(world: ReaperDriver) -> None:
     main = world.start_main()
     world.start_reaper(main)
     world.open_record()
-    assert world.done_by() == ""
-    assert world.ask(do="lease", end=boot_clock() + 61)["ok"]
-    reaper_end = world.ask(do="hello")["lease_end"]
+    assert world.reverted_by() == ""
+    assert world.request(do="lease", end=boot_clock() + 61)["ok"]
+    reaper_end = world.request(do="hello")["lease_end"]
     assert reaper_end > boot_clock() + 50
     world.children[-1].kill()
     world.children[-1].wait()
     world.start_reaper(main, lease=0.5)
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert main.poll() is None
     assert world.proxy.on == set()
 
 
-def test_a_frozen_main_is_undone_at_the_end_of_its_lease_and_lives(world: World) -> None:
+def test_a_frozen_main_process_survives_the_revert_at_the_end_of_its_lease(world: ReaperDriver) -> None:
     main = world.start_main()
     world.open_record()
     os.kill(main.pid, signal.SIGSTOP)
     world.start_reaper(main, lease=0.8)
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     os.kill(main.pid, signal.SIGCONT)
     assert main.poll() is None
 
 
-def test_a_main_that_is_frozen_in_an_injection_is_killed(world: World) -> None:
+def test_a_main_process_frozen_during_an_injection_is_killed(world: ReaperDriver) -> None:
     world.open_record()
     main = world.start_main("frozen-in-injection")
     os.kill(main.pid, signal.SIGSTOP)
     reaper = world.start_reaper(main, lease=0.8)
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
-    assert main.wait(BOUND) == -signal.SIGKILL
-    assert reaper.wait(BOUND) == 0
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
+    assert main.wait(WAIT_SECONDS) == -signal.SIGKILL
+    assert reaper.wait(WAIT_SECONDS) == 0
 
 
-def test_a_main_that_never_had_a_lease_is_not_taken_for_frozen(world: World) -> None:
+def test_a_main_process_that_never_had_a_lease_is_not_considered_frozen(world: ReaperDriver) -> None:
     world.open_record()
     main = world.start_main()
-    with world.journal.lock(1):  # as somebody who reverts by hand
+    with world.journal.lock(1):  # A manual revert holds the lock in the same way.
         world.start_reaper(main, lease=0.0)
-        wait_until(lambda: world.ask(do="hello"), "the reaper has looked once", 20)
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+        wait_until(lambda: world.request(do="hello"), "the reaper has polled once", 20)
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert main.poll() is None
 
 
-def test_a_damaged_journal_keeps_no_reaper_whose_main_is_dead(world: World) -> None:
+def test_the_reaper_exits_after_the_main_process_even_if_the_journal_is_damaged(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
     (world.data_dir / "undo" / "journal").write_bytes(b"something else")
     main.kill()
-    assert reaper.wait(BOUND) == 0
+    assert reaper.wait(WAIT_SECONDS) == 0
 
 
-def test_a_lease_that_ended_is_not_extended_for_what_was_under_it(world: World) -> None:
+def test_a_new_lease_does_not_cover_records_of_an_expired_one(world: ReaperDriver) -> None:
     main = world.start_main()
     world.open_record()
     world.proxy.refusing = True
     world.start_reaper(main, lease=0.3)
     wait_until(lambda: world.proxy.asked, "the first try")
-    assert world.ask(do="lease", end=boot_clock() + 60)["ok"]
+    assert world.request(do="lease", end=boot_clock() + 60)["ok"]
     world.open_record("t/1/1/a/1")
     world.proxy.refusing = False
-    wait_until(lambda: world.done_by() == "reaper", "what was under the old lease is reverted")
-    assert world.done_by("t/1/1/a/1") == ""
+    wait_until(lambda: world.reverted_by() == "reaper", "what was under the old lease is reverted")
+    assert world.reverted_by("t/1/1/a/1") == ""
     assert world.proxy.on == {"t/1/1/a/1#0@web"}
 
 
-def test_what_is_opened_after_the_end_of_the_lease_is_undone_too(world: World) -> None:
+def test_a_record_opened_after_the_lease_expired_is_reverted_too(world: ReaperDriver) -> None:
     main = world.start_main()
     world.start_reaper(main, lease=0.0)
-    wait_until(lambda: world.journal.epoch == 1, "the first look")
+    wait_until(lambda: world.journal.epoch == 1, "the first poll")
     world.open_record()
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
 
 
-def test_undoing_is_tried_again_until_it_works_also_without_main(world: World) -> None:
+def test_a_revert_is_retried_until_it_succeeds_even_without_the_main_process(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
     world.proxy.silent = True
     main.kill()
     wait_until(lambda: len(world.proxy.asked) >= 2, "two tries")
-    assert world.done_by() == ""
+    assert world.reverted_by() == ""
     assert reaper.poll() is None
     world.proxy.silent = False
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
-    assert reaper.wait(BOUND) == 0
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
+    assert reaper.wait(WAIT_SECONDS) == 0
 
 
-def test_a_proxy_process_that_is_gone_has_no_faults(world: World) -> None:
+def test_a_proxy_process_that_is_gone_has_no_faults(world: ReaperDriver) -> None:
     main = world.start_main()
     world.start_reaper(main)
     world.open_record()
     world.proxy.path.unlink()
     main.kill()
-    wait_until(lambda: world.done_by() == "reaper", "the record is done")
+    wait_until(lambda: world.reverted_by() == "reaper", "the record is done")
     assert world.journal.records()[RUN].effects == ({"touched": 0},)
 
 
-def test_a_record_that_is_done_is_left_alone(world: World) -> None:
+def test_a_record_that_is_done_is_left_alone(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
     with world.journal.lock(5):
         world.journal.mark_done(RUN, ({"touched": 1},), "main")
     main.kill()
-    assert reaper.wait(BOUND) == 0
+    assert reaper.wait(WAIT_SECONDS) == 0
     assert world.proxy.asked == []
-    assert world.done_by() == "main"
+    assert world.reverted_by() == "main"
 
 
-def test_one_reaper_stands_at_a_time(world: World) -> None:
+def test_only_one_reaper_runs_at_a_time(world: ReaperDriver) -> None:
     main = world.start_main()
     first = world.start_reaper(main)
     second = world.start_reaper(main, lease=0.0)
@@ -244,71 +247,73 @@ def test_one_reaper_stands_at_a_time(world: World) -> None:
     world.start_reaper(main)
 
 
-def test_it_ends_when_main_asks_but_not_while_something_is_open(world: World) -> None:
+def test_the_reaper_stops_on_request_but_not_while_a_record_is_open(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
     world.open_record()
-    assert "reverted" in world.ask(do="stop")["error"]
-    assert "still running" in world.ask(do="retire")["error"]
-    assert "unknown request" in world.ask(do="dance")["error"]
+    assert "reverted" in world.request(do="stop")["error"]
+    assert "still running" in world.request(do="retire")["error"]
+    assert "unknown request" in world.request(do="dance")["error"]
     with world.journal.lock(5):
         world.journal.mark_done(RUN, (), "main")
-    os.kill(reaper.pid, signal.SIGTERM)  # the service manager's: it stays as long as main does
-    assert world.ask(do="stop")["ok"]
-    assert reaper.wait(BOUND) == 0
+    # The reaper ignores the service manager's SIGTERM while the main process lives.
+    os.kill(reaper.pid, signal.SIGTERM)
+    assert world.request(do="stop")["ok"]
+    assert reaper.wait(WAIT_SECONDS) == 0
 
 
-def test_garbage_on_its_socket_changes_nothing(world: World) -> None:
+def test_garbage_on_its_socket_changes_nothing(world: ReaperDriver) -> None:
     main = world.start_main()
     world.start_reaper(main)
     for garbage in (b"\xff" * 100, b"\0\0\0\1\xc1", b"\0\0\0\1\x01", b""):
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.connect(str(world.data_dir / "reaper.sock"))
             connection.sendall(garbage)
-    assert world.ask(do="hello")["main_pid"] == main.pid
+    assert world.request(do="hello")["main_pid"] == main.pid
 
 
-def test_a_pid_that_was_given_to_another_process_is_not_main(world: World) -> None:
+def test_a_reused_pid_is_not_mistaken_for_the_main_process(world: ReaperDriver) -> None:
     other = world.start_main()
-    stranger = WatchedProcess(other.pid, process_start_time(other.pid) - 1)
-    assert not stranger.alive()
-    stranger.kill()
+    earlier_process = WatchedProcess(other.pid, process_start_time(other.pid) - 1)
+    assert not earlier_process.alive()
+    earlier_process.kill()
     assert other.poll() is None
-    mine = WatchedProcess(other.pid, process_start_time(other.pid))
-    assert mine.alive()
-    mine.kill()
+    current_process = WatchedProcess(other.pid, process_start_time(other.pid))
+    assert current_process.alive()
+    current_process.kill()
     other.wait()
-    assert not mine.alive()
-    mine.close()
+    assert not current_process.alive()
+    current_process.close()
 
 
-def test_killing_main_takes_its_helpers_but_nobody_elses_group(world: World) -> None:
+def test_killing_the_main_process_kills_its_helpers_but_not_its_process_group(world: ReaperDriver) -> None:
     script = (
         "import subprocess, sys, time; p = subprocess.Popen(['sleep', '60']); print(p.pid, flush=True); time.sleep(60)"
     )
     with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True) as main:
         assert main.stdout is not None
         helper = int(main.stdout.readline())
-        watched = WatchedProcess(main.pid, process_start_time(main.pid))  # it is in the process group of this test
+        # The main process is in the process group of this test.
+        watched = WatchedProcess(main.pid, process_start_time(main.pid))
         watched.kill()
         watched.close()
     wait_until(lambda: process_start_time(helper) == 0, "the helper is gone")
 
 
-def test_what_stands_for_the_life_of_main_ends_with_main_and_not_with_the_lease(world: World) -> None:
+def test_a_record_held_by_the_main_process_ends_with_it_and_not_with_the_lease(world: ReaperDriver) -> None:
     main = world.start_main()
     world.open_record("own", f"{main.pid} {process_start_time(main.pid)}")
     world.open_record("other", f"{main.pid} 1")
     world.open_record()
     reaper = world.start_reaper(main, lease=0.3)
-    wait_until(lambda: world.done_by() == "reaper", "the record of the run is done")
-    wait_until(lambda: world.done_by("other") == "reaper", "so is that of an earlier main")
-    assert world.done_by("own") == ""
+    wait_until(lambda: world.reverted_by() == "reaper", "the record of the run is done")
+    wait_until(lambda: world.reverted_by("other") == "reaper", "so is that of an earlier main")
+    assert world.reverted_by("own") == ""
     world.open_record("later")
-    wait_until(lambda: world.done_by("later") == "reaper", "what is opened without a lease is done")
-    assert world.done_by("own") == ""
-    assert not world.ask(do="stop")["ok"], "it stays as long as something is on"
+    wait_until(lambda: world.reverted_by("later") == "reaper", "what is opened without a lease is done")
+    assert world.reverted_by("own") == ""
+    assert not world.request(do="stop")["ok"], "the reaper stays while a fault is active"
     main.kill()
-    wait_until(lambda: world.done_by("own") == "reaper", "the record of main's life is done")
+    wait_until(lambda: world.reverted_by("own") == "reaper", "the record of main's life is done")
     assert world.proxy.on == set()
-    assert reaper.wait(BOUND) == 0
+    assert reaper.wait(WAIT_SECONDS) == 0

@@ -1,4 +1,4 @@
-"""The reaper's hand on the undo journal while its disk hangs: what is open is known, and nobody waits."""
+"""Tests of the reaper's undo journal on a hanging disk: the open records stay known, and the reaper never blocks."""
 
 from __future__ import annotations
 
@@ -17,103 +17,106 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import ReaperJournal
 
 PLAN = [{"do": "proxy.revert", "socket": "/nobody", "key": "k", "fault": 0}]
-HANGS = 20.0  # seconds; nobody waits for so long
+MAX_HANG_SECONDS = 20.0  # No wait in a passing test comes close to this.
 
 
-class Hand:
-    """The reaper's parts, on a disk that hangs from `hang` to `go_on`: in its reads, too."""
+class ReaperOnHangingDisk:
+    """The reaper's components on a disk whose reads and writes block between calls of `hang` and `resume`."""
 
     def __init__(self, data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.works = threading.Event()
-        self.go_on, self.hang = self.works.set, self.works.clear
-        self.go_on()
+        self.resume = self.works.set
+        self.hang = self.works.clear
+        self.resume()
         for name in ("stat", "pwrite"):
             monkeypatch.setattr(os, name, self._hanging(getattr(os, name)))
         self.journal = UndoJournal(data_dir)
         self.thread = ThreadPoolExecutor(1)
-        self.undoer = Reverter(self.journal, "reaper")
-        self.files = ReaperJournal(self.journal, self.undoer, self.thread)
+        self.reverter = Reverter(self.journal, "reaper")
+        self.reaper_journal = ReaperJournal(self.journal, self.reverter, self.thread)
         self.other = UndoJournal(data_dir)
 
     def _hanging(self, call: Any) -> Any:
-        def hanging(*arguments: Any, **more: Any) -> Any:
+        def hanging(*arguments: Any, **keywords: Any) -> Any:
             if threading.current_thread() is not threading.main_thread():
-                assert self.works.wait(HANGS)
-            return call(*arguments, **more)
+                assert self.works.wait(MAX_HANG_SECONDS)
+            return call(*arguments, **keywords)
 
         return hanging
 
-    def open(self) -> list[str]:
-        return [record.run for record in self.files.open_records()]
+    def open_runs(self) -> list[str]:
+        return [record.run for record in self.reaper_journal.open_records()]
 
 
 @pytest.fixture
-def hand(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Hand]:
-    made = Hand(tmp_path, monkeypatch)
-    with made.other.lock(5):
+def hand(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ReaperOnHangingDisk]:
+    reaper = ReaperOnHangingDisk(tmp_path, monkeypatch)
+    with reaper.other.lock(5):
         for run in ("a", "b"):
-            made.other.record_open(run, "continuous", PLAN)
-    yield made
-    made.go_on()
-    made.thread.shutdown()
-    made.journal.close()
-    made.other.close()
+            reaper.other.record_open(run, "continuous", PLAN)
+    yield reaper
+    reaper.resume()
+    reaper.thread.shutdown()
+    reaper.journal.close()
+    reaper.other.close()
 
 
-def test_what_was_open_is_undone_while_the_disk_hangs_and_marked_when_it_is_back(hand: Hand) -> None:
-    assert hand.open() == ["a", "b"]
+def test_open_records_are_reverted_during_a_disk_hang_and_marked_afterwards(hand: ReaperOnHangingDisk) -> None:
+    assert hand.open_runs() == ["a", "b"]
     assert hand.journal.try_lock()
     hand.hang()
-    assert hand.open() == ["a", "b"], "as it was read last"
-    assert hand.undoer.undo(hand.files.open_records()) == {}
-    assert "could not be recorded" in hand.files.mark_done()
-    assert hand.files.is_writing
-    assert hand.open() == []
-    assert not hand.works.is_set(), "nobody has waited for the disk"
-    assert not hand.other.try_lock(), "main injects nothing before it can know what was reverted"
-    hand.go_on()
-    with hand.other.lock(HANGS):
+    assert hand.open_runs() == ["a", "b"], "the result of the last read is used"
+    assert hand.reverter.undo(hand.reaper_journal.open_records()) == {}
+    assert "could not be recorded" in hand.reaper_journal.mark_done()
+    assert hand.reaper_journal.is_writing
+    assert hand.open_runs() == []
+    assert not hand.works.is_set(), "nothing has waited for the disk"
+    assert not hand.other.try_lock(), "the main process must not inject before it can see what was reverted"
+    hand.resume()
+    with hand.other.lock(MAX_HANG_SECONDS):
         assert [record.reverted_by for record in hand.other.records().values()] == ["reaper", "reaper"]
         assert hand.other.epoch == 1
 
 
-def test_what_was_opened_while_it_could_not_be_read_is_seen_at_once_when_it_can(hand: Hand) -> None:
-    assert hand.open() == ["a", "b"]
+def test_a_record_opened_during_a_disk_hang_is_seen_as_soon_as_it_ends(hand: ReaperOnHangingDisk) -> None:
+    assert hand.open_runs() == ["a", "b"]
     hand.hang()
-    assert hand.open() == ["a", "b"]
+    assert hand.open_runs() == ["a", "b"]
     with hand.other.lock(5):
         hand.other.record_open("c", "continuous", PLAN)
-    hand.go_on()
-    hand.thread.submit(int).result(HANGS)
-    assert hand.open() == ["a", "b", "c"]
-    assert hand.files.read_problem is None
+    hand.resume()
+    hand.thread.submit(int).result(MAX_HANG_SECONDS)
+    assert hand.open_runs() == ["a", "b", "c"]
+    assert hand.reaper_journal.read_problem is None
 
 
-def test_a_disk_that_fails_is_no_disk_without_faults(hand: Hand, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert hand.open() == ["a", "b"]
+def test_a_failing_disk_is_not_mistaken_for_an_empty_journal(
+    hand: ReaperOnHangingDisk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert hand.open_runs() == ["a", "b"]
 
-    def fail(*arguments: Any, **more: Any) -> Any:
+    def fail(*arguments: Any, **keywords: Any) -> Any:
         raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", fail)
         patch.setattr(os, "pwrite", fail)
-        assert hand.open() == ["a", "b"]
-        assert "Input/output error" in hand.files.read_problem
-        assert not hand.files.is_damaged
-        assert hand.undoer.undo(hand.files.open_records()) == {}
-        assert "Input/output error" in hand.files.mark_done()
-    assert hand.open() == []
-    assert hand.files.mark_done() is None
+        assert hand.open_runs() == ["a", "b"]
+        assert "Input/output error" in hand.reaper_journal.read_problem
+        assert not hand.reaper_journal.is_damaged
+        assert hand.reverter.undo(hand.reaper_journal.open_records()) == {}
+        assert "Input/output error" in hand.reaper_journal.mark_done()
+    assert hand.open_runs() == []
+    assert hand.reaper_journal.mark_done() is None
     assert hand.other.open_records() == []
 
 
-def test_what_was_undone_without_the_lock_is_undone_once_more(hand: Hand) -> None:
-    records = hand.files.open_records()
-    assert hand.undoer.undo(records) == {}
-    hand.undoer.require_second_pass()
-    assert hand.open() == ["a", "b"]
-    assert hand.undoer.undo(records) == {}
-    assert hand.files.mark_done() is None
-    assert hand.open() == []
+def test_records_reverted_without_the_lock_are_reverted_again(hand: ReaperOnHangingDisk) -> None:
+    records = hand.reaper_journal.open_records()
+    assert hand.reverter.undo(records) == {}
+    hand.reverter.require_second_pass()
+    assert hand.open_runs() == ["a", "b"]
+    assert hand.reverter.undo(records) == {}
+    assert hand.reaper_journal.mark_done() is None
+    assert hand.open_runs() == []
     assert hand.other.open_records() == []

@@ -1,4 +1,4 @@
-"""The walls around what works for strangers, tried by a process inside them that wants out."""
+"""Tests of the sandbox for untrusted work, using a process inside it that tries to escape."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ USERS = [0, NOBODY] if os.geteuid() == 0 else [os.geteuid()]
 
 @pytest.fixture
 def told(public: Path) -> Iterator[AttackOptions]:
-    """Things that it can try to get, and would get without walls."""
+    """Resources that the process attacks, and that it could reach without the sandbox."""
     (public / "secret").write_text("s")
     (public / "secret").chmod(0o600)
     with (
@@ -39,68 +39,68 @@ def told(public: Path) -> Iterator[AttackOptions]:
         yield AttackOptions(user=0, without="", port=ports[0], other=ports[1], folder=str(public))
 
 
-def tries(told: AttackOptions) -> dict[str, Any]:
-    """What a process of this user got that has sealed itself."""
-    folder = Path(told["folder"])
-    for place in (folder, folder / "secret"):
-        os.chown(place, told["user"], told["user"])
-    done = subprocess.run(
-        spawn.python_command("-m", sandbox_breaker.__name__, json.dumps(told)),
+def run_attack(options: AttackOptions) -> dict[str, Any]:
+    """Run the attack as the given user in a sealed sandbox, and return its report."""
+    folder = Path(options["folder"])
+    for path in (folder, folder / "secret"):
+        os.chown(path, options["user"], options["user"])
+    process = subprocess.run(
+        spawn.python_command("-m", sandbox_breaker.__name__, json.dumps(options)),
         env=spawn.inherited_environment(),
         capture_output=True,
         timeout=60,
         check=False,
     )
-    assert done.returncode == 0, done.stderr.decode()
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+    assert process.returncode == 0, process.stderr.decode()
+    report: dict[str, Any] = json.loads(process.stdout)
+    return report
 
 
 @pytest.mark.parametrize("user", USERS)
 def test_a_sealed_process_gets_nothing(told: AttackOptions, user: int) -> None:
     told["user"] = user
-    found = tries(told)
-    assert found["got"] == []
-    assert found["left"] == [], "system calls that nobody has allowed"
-    assert found["missing"].keys() <= ({"separate user"} if user else set())
+    report = run_attack(told)
+    assert report["got"] == []
+    assert report["left"] == [], "these system calls are available but not allowed"
+    assert report["missing"].keys() <= ({"separate user"} if user else set())
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_landlock_alone_keeps_files_ports_and_signals(told: AttackOptions, user: int) -> None:
-    """Should a system call be left that nobody has thought of."""
+def test_landlock_alone_protects_files_ports_and_signals(told: AttackOptions, user: int) -> None:
+    """Landlock is the fallback in case the filter allows a dangerous system call by oversight."""
     told |= {"user": user, "without": "system_calls"}
-    found = tries(told)
-    if "isolation of files, ports and signals" in found["missing"]:
+    report = run_attack(told)
+    if "isolation of files, ports and signals" in report["missing"]:
         pytest.skip("this kernel has no Landlock")
-    assert {one for one in found["got"] if one.startswith(("a file", "a new file", "a port", "the list"))} == set()
+    assert {gain for gain in report["got"] if gain.startswith(("a file", "a new file", "a port", "the list"))} == set()
 
 
 @pytest.mark.parametrize("user", USERS)
-def test_the_list_of_system_calls_alone_keeps_everything(told: AttackOptions, user: int) -> None:
+def test_the_system_call_filter_alone_blocks_everything(told: AttackOptions, user: int) -> None:
     told |= {"user": user, "without": "landlock"}
-    assert tries(told)["got"] == []
+    assert run_attack(told)["got"] == []
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give others to a process")
-def test_where_a_container_takes_the_capabilities_of_root_that_is_told() -> None:
+def test_capabilities_that_a_container_drops_are_reported() -> None:
     command = [
         "setpriv",
         "--bounding-set=-all",
         "--inh-caps=-all",
         *spawn.python_command("-m", "raftchaos.subprocesses.sandbox"),
     ]
-    done = subprocess.run(command, env=spawn.sandbox_environment(), capture_output=True, timeout=60, check=True)
-    missing = {wall: why for wall, why in json.loads(done.stdout).items() if why}
+    process = subprocess.run(command, env=spawn.sandbox_environment(), capture_output=True, timeout=60, check=True)
+    missing = {layer: reason for layer, reason in json.loads(process.stdout).items() if reason}
     assert missing == {"separate user": "the peer lacks CAP_KILL, CAP_SETGID, CAP_SETUID"}
 
 
-def test_a_helper_keeps_only_what_it_is_given() -> None:
+def test_a_helper_keeps_only_the_descriptors_that_it_is_given() -> None:
     read, write = os.pipe()
     with sandbox.fork_helper(
         lambda channel: channel.send(repr(os.listdir("/proc/self/fd")).encode()), [write]
     ) as channel:
-        told = channel.recv(1000).decode()
+        descriptors = channel.recv(1000).decode()
     os.close(read)
     os.close(write)
-    assert str(write) in told
-    assert str(read) not in told
+    assert str(write) in descriptors
+    assert str(read) not in descriptors

@@ -1,4 +1,4 @@
-"""Work that goes on without anybody who waits for it."""
+"""Tests of `shielded`, which lets work continue after its waiter is cancelled."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ import pytest
 from raftchaos.threads import shielded
 
 
-async def test_work_that_fails_when_nobody_waits_any_more_is_no_traceback() -> None:
-    said: list[dict[str, Any]] = []
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: said.append(context))
+async def test_a_failure_after_the_waiter_is_cancelled_logs_no_traceback() -> None:
+    unhandled: list[dict[str, Any]] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: unhandled.append(context))
     work: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     waiting = asyncio.create_task(shielded(work))
     await asyncio.sleep(0)
@@ -24,14 +24,14 @@ async def test_work_that_fails_when_nobody_waits_any_more_is_no_traceback() -> N
     await asyncio.sleep(0)
     del work
     gc.collect()
-    assert not said
+    assert not unhandled
 
 
-async def test_whoever_waits_gets_the_error() -> None:
+async def test_every_waiter_gets_the_error() -> None:
     work: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     waiting = [asyncio.create_task(shielded(work)) for _ in range(2)]
     await asyncio.sleep(0)
     work.set_exception(OSError("the disk is gone"))
-    for one in waiting:
+    for waiter in waiting:
         with pytest.raises(OSError, match="disk"):
-            await one
+            await waiter

@@ -1,6 +1,7 @@
-"""Two namespaces on a wire, and faults in one of them.
+"""Fixtures for network faults: two connected namespaces, with faults in one of them.
 
-Every test leaves nftables and traffic control as they were, the tables and disciplines of the host among them.
+Every test must leave nftables and traffic control as they were, including the host's own tables and queueing
+disciplines.
 """
 
 from __future__ import annotations
@@ -26,29 +27,29 @@ table inet of_the_host {
 
 @pytest.fixture
 def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
-    """Two hosts; the host of `here` has a table of its own."""
+    """Two connected hosts. The host `here` has an nftables table of its own."""
     missing = missing_namespace_requirement()
     require(not missing, missing)
-    made = TwoHosts()
+    two_hosts = TwoHosts()
     try:
-        made.run("nft", "-f", "-", text=HOST_TABLE)
-        yield made
+        two_hosts.run("nft", "-f", "-", text=HOST_TABLE)
+        yield two_hosts
     finally:
-        made.close()
+        two_hosts.close()
 
 
 @pytest.fixture
 async def make(hosts: TwoHosts, tmp_path: Path) -> AsyncIterator[FaultFactory]:
-    """Makes faults in the namespace `here`; takes them back and compares what is there with what was."""
+    """A factory of faults in the namespace `here`. Teardown reverts them and checks that the network is unchanged."""
     before = hosts.look()
-    made: list[FaultDriver] = []
+    faults: list[FaultDriver] = []
 
-    def one(name: str, **parameters: Any) -> FaultDriver:
+    def make_fault(name: str, **parameters: Any) -> FaultDriver:
         parameters.setdefault("namespace", {"name": hosts.here})
-        made.append(FaultDriver(name, parameters, tmp_path))
-        return made[-1]
+        faults.append(FaultDriver(name, parameters, tmp_path))
+        return faults[-1]
 
-    yield one
-    for each in made:
-        await each.revert()
+    yield make_fault
+    for fault in faults:
+        await fault.revert()
     assert hosts.look() == before

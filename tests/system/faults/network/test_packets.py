@@ -1,4 +1,4 @@
-"""Partitions, losses, refusals and names, seen by a stranger: a client's own clock, its own counters."""
+"""Tests of partitions, packet loss, rejections and DNS failures, measured with a client's own clock and counters."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: Fau
     await fault.inject()
     assert await fault.seen() == list(fault.targets)
     lost = await measure_network(hosts, "datagrams", host=host, port=PORT, count=20)
-    assert lost == {"sent": 20, "back": 0, "errors": []}, "to who sends them they have left"
+    assert lost == {"sent": 20, "back": 0, "errors": []}, "the sender gets no error"
     assert await fault.effects() | {"bytes": 0} == {"touched": 20, "packets_out": 20, "packets_in": 0, "bytes": 0}
     assert (await measure_network(hosts, "connect", host=host, port=PORT))["said"] == "TimeoutError"
     assert (await fault.revert())["touched"] >= 21
@@ -32,12 +32,12 @@ async def test_a_partition_is_silent_counted_and_ends(hosts: TwoHosts, make: Fau
 
 
 @pytest.mark.parametrize("direction", ["incoming", "outgoing"])
-async def test_a_partition_one_way(hosts: TwoHosts, make: FaultFactory, direction: str) -> None:
-    hosts.run("ip", "netns", "exec", hosts.there, "nft", "-f", "-", text=WATCH)
+async def test_a_one_way_partition(hosts: TwoHosts, make: FaultFactory, direction: str) -> None:
+    hosts.run("ip", "netns", "exec", hosts.there, "nft", "-f", "-", text=ARRIVAL_COUNTER_RULES)
     fault = make("partition", hosts=[SERVER_IPV4], direction=direction)
     await fault.inject()
     assert (await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=10))["back"] == 0
-    arrived = _counter(hosts.nft(hosts.there))
+    arrived = _arrived_packets(hosts.nft(hosts.there))
     effect = await fault.revert()
     if direction == "incoming":
         assert (arrived, effect["packets_in"], effect["packets_out"]) == (10, 10, 0)
@@ -45,7 +45,7 @@ async def test_a_partition_one_way(hosts: TwoHosts, make: FaultFactory, directio
         assert (arrived, effect["packets_in"], effect["packets_out"]) == (0, 0, 10)
 
 
-WATCH = """
+ARRIVAL_COUNTER_RULES = """
 table inet watch {
     counter arrived { }
     chain input { type filter hook input priority 0; udp dport 5000 counter name arrived; }
@@ -53,30 +53,32 @@ table inet watch {
 """
 
 
-def _counter(ruleset: str) -> int:
+def _arrived_packets(ruleset: str) -> int:
     words = ruleset.split("counter arrived", 1)[1].split()
     return int(words[words.index("packets") + 1])
 
 
-async def test_only_the_packets_that_are_meant(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_only_matching_packets_are_dropped(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("partition", hosts="10.77.0.0/24", ports=[PORT, "6000-6100"], protocol="tcp", interface="wire")
     await fault.inject()
     assert not await connects(hosts)
     assert await connects(hosts, SERVER_IPV6)
     assert (await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=5))["back"] == 5
-    assert await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=0.2) > 0, "the port beside it"
+    assert await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=0.2) > 0, (
+        "the neighboring port is not affected"
+    )
 
 
-async def test_what_this_node_serves(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_local_ports_match_only_the_services_of_this_node(hosts: TwoHosts, make: FaultFactory) -> None:
     hosts.serve(hosts.here, list(TwoHosts.HERE))
     fault = make("partition", localPorts=PORT)
     await fault.inject()
     assert not await connects(hosts, TwoHosts.HERE[0], where=hosts.there)
-    assert await connects(hosts, SERVER_IPV4), "what this node calls"
+    assert await connects(hosts, SERVER_IPV4), "outgoing calls are not affected"
     assert await connects(hosts, TwoHosts.HERE[0]), "loopback is left alone"
 
 
-async def test_what_a_revert_that_was_broken_off_counted_is_kept(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_the_counts_of_a_cancelled_revert_are_kept(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()
     assert not await connects(hosts)
@@ -88,17 +90,17 @@ async def test_what_a_revert_that_was_broken_off_counted_is_kept(hosts: TwoHosts
     assert (await fault.revert())["touched"] >= 1
 
 
-async def test_the_kernel_ends_it_with_the_lease(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_the_kernel_ends_a_fault_when_its_lease_expires(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject(lease=2.0)
     began = boot_time()
-    while boot_time() - began < 2.5:  # as the lease keeper does
+    while boot_time() - began < 2.5:  # Renew as the lease keeper does.
         await fault.fault.renew(boot_time() + 2.0)
         await asyncio.sleep(0.25)
     assert not await connects(hosts), "it was renewed"
-    until = boot_time() + 5
+    deadline = boot_time() + 5
     while not await connects(hosts):
-        assert boot_time() < until, "nobody took it back, and it goes on"
+        assert boot_time() < deadline, "the fault has outlived its lease"
     assert await fault.seen() == []
     assert not await fault.fault.ended_early()
     await fault.fault.renew(boot_time() + 5.0)
@@ -110,25 +112,33 @@ async def test_the_names_of_hosts_are_looked_up_again(hosts: TwoHosts, tmp_path:
     file = tmp_path / "hosts"
     file.write_text("10.77.0.99 moving.test\n")
     before = hosts.look()
-    order = json.dumps({"name": "partition", "data": str(tmp_path), "namespace": {"name": hosts.here}})
+    options = json.dumps({"name": "partition", "data": str(tmp_path), "namespace": {"name": hosts.here}})
     driver = hosts.start(
-        "unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(file),
-        sys.executable, "-c", DRIVER, order,
-    )  # fmt: skip
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        'mount --bind "$0" /etc/hosts && exec "$@"',
+        str(file),
+        sys.executable,
+        "-c",
+        DRIVER_SCRIPT,
+        options,
+    )
     assert hosts.line(driver) == "on"
     assert await connects(hosts)
     file.write_text(f"{SERVER_IPV4} moving.test\n")
-    until = boot_time() + 15
+    deadline = boot_time() + 15
     while await connects(hosts):
-        assert boot_time() < until, "the new address is not touched"
-    assert "10.77.0.99" in hosts.nft(), "nor was the old one let go"
+        assert boot_time() < deadline, "the new address is not affected"
+    assert "10.77.0.99" in hosts.nft(), "the old address stays affected"
     assert driver.stdin is not None
     driver.stdin.close()
     assert hosts.line(driver) == "off"
     assert hosts.look() == before
 
 
-DRIVER = """
+DRIVER_SCRIPT = """
 import asyncio, json, sys
 from pathlib import Path
 from tests.support.host.fault_driver import FaultDriver
@@ -147,19 +157,19 @@ asyncio.run(main())
 # ---- losses and refusals
 
 
-async def test_losses_are_as_many_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_the_loss_rate_is_as_configured(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("packet_loss", hosts=[SERVER_IPV4], percent=30, direction="outgoing")
     await fault.inject()
-    found = await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=2000)
+    measurement = await measure_network(hosts, "datagrams", host=SERVER_IPV4, port=PORT, count=2000)
     effect = await fault.effects()
-    assert found["errors"] == []
-    assert 0.25 < 1 - found["back"] / 2000 < 0.35
-    assert effect["touched"] == 2000 - found["back"]
-    assert effect["passed"] == found["back"]
+    assert measurement["errors"] == []
+    assert 0.25 < 1 - measurement["back"] / 2000 < 0.35
+    assert effect["touched"] == 2000 - measurement["back"]
+    assert effect["passed"] == measurement["back"]
 
 
-async def test_tcp_feels_an_outgoing_loss(hosts: TwoHosts, make: FaultFactory) -> None:
-    """A drop that the sender is told of would be sent again at once."""
+async def test_tcp_is_slowed_by_outgoing_loss(hosts: TwoHosts, make: FaultFactory) -> None:
+    """If the sender got an error for a dropped packet, it would resend the packet at once."""
     fault = make("packet_loss", hosts=SERVER_IPV4, ports=PORT, percent=20, direction="outgoing")
     await fault.inject()
     slow = [
@@ -173,27 +183,29 @@ async def test_tcp_feels_an_outgoing_loss(hosts: TwoHosts, make: FaultFactory) -
 async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()
-    found = await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
-    assert found["said"] == "ConnectionRefusedError"
-    assert found["seconds"] < 0.3
+    measurement = await measure_network(hosts, "connect", host=SERVER_IPV4, port=PORT)
+    assert measurement["said"] == "ConnectionRefusedError"
+    assert measurement["seconds"] < 0.3
     assert (await fault.revert())["touched"] == 1
 
 
-@pytest.mark.parametrize(("answer", "expected"), [("portUnreachable", "ConnectionRefusedError"), ("hostUnreachable", "OSError")])  # fmt: skip # noqa: E501
-async def test_an_icmp_answer(hosts: TwoHosts, make: FaultFactory, answer: str, expected: str) -> None:
+@pytest.mark.parametrize(
+    ("answer", "expected"), [("portUnreachable", "ConnectionRefusedError"), ("hostUnreachable", "OSError")]
+)
+async def test_a_rejection_with_icmp(hosts: TwoHosts, make: FaultFactory, answer: str, expected: str) -> None:
     fault = make("packet_reject", hosts=[SERVER_IPV4, SERVER_IPV6], answer=answer, direction="outgoing")
     await fault.inject()
     for host in (SERVER_IPV4, SERVER_IPV6):
-        found = await measure_network(hosts, "connect", host=host, port=PORT, timeout=3.0)
-        assert found["said"] == expected
+        measurement = await measure_network(hosts, "connect", host=host, port=PORT, timeout=3.0)
+        assert measurement["said"] == expected
 
 
-async def test_what_others_send_is_refused(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_incoming_connections_are_rejected(hosts: TwoHosts, make: FaultFactory) -> None:
     hosts.serve(hosts.here, list(TwoHosts.HERE))
     fault = make("packet_reject", localPorts=PORT, direction="incoming")
     await fault.inject()
-    found = await measure_network(hosts, "connect", host=TwoHosts.HERE[0], port=PORT, where=hosts.there)
-    assert found["said"] == "ConnectionRefusedError"
+    measurement = await measure_network(hosts, "connect", host=TwoHosts.HERE[0], port=PORT, where=hosts.there)
+    assert measurement["said"] == "ConnectionRefusedError"
     assert (await fault.revert())["packets_in"] == 1
 
 

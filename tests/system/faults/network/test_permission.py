@@ -1,4 +1,4 @@
-"""A peer that may not change the network says so, before anything is changed."""
+"""Tests that a peer without permission to change the network refuses a task before anything is changed."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import pytest
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration
 
 
-class WithoutPermission(PeerProcess):
-    """Root, but for one capability."""
+class PeerWithoutNetAdmin(PeerProcess):
+    """A peer that runs as root but lacks CAP_NET_ADMIN."""
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
         return ["setpriv", "--bounding-set=-net_admin", *super().command(join, extra)]
@@ -24,7 +24,7 @@ def test_the_refusal_names_the_capability(
 ) -> None:
     require(os.geteuid() == 0, "root, to start a peer without one of its permissions")
     require(shutil.which("setpriv") is not None, "setpriv (install the package util-linux)")
-    peer = cluster.peers["node-1"] = WithoutPermission("node-1", cluster.root).start()
+    peer = cluster.peers["node-1"] = PeerWithoutNetAdmin("node-1", cluster.root).start()
     cluster.wait_ready()
     step = {"name": "s", "scenario": "partition", "durationSeconds": 5, "parameters": {"hosts": "192.0.2.1"}}
     with pytest.raises(ApiError, match=r"cannot inject the fault partition: .*CAP_NET_ADMIN") as refused:

@@ -1,5 +1,7 @@
-"""Faults on the calls that a pod makes to a host, as its clients see them. The pod is a network namespace, and the
-provider is in another one."""
+"""Tests of faults on a pod's outgoing calls, as the pod's clients see them.
+
+The pod is a network namespace, and the provider that it calls runs in another one.
+"""
 
 from __future__ import annotations
 
@@ -36,14 +38,16 @@ from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until
 
-PAY, MAIL, OTHER = "api.pay.example", "api.mail.example", "other.example"
-"""The init container knows the first two."""
+PAY = "api.pay.example"
+MAIL = "api.mail.example"
+OTHER = "other.example"
+"""A host name that the init container does not know, unlike `PAY` and `MAIL`."""
 POD = Pod("shop", "web", "uid-1", "app", "here")
 V4, V6 = TwoHosts.THERE
 
 
-class Provider(BaseHTTPRequestHandler):
-    """Answers 200; after N seconds at /N."""
+class ProviderHandler(BaseHTTPRequestHandler):
+    """A handler that responds with 200, after N seconds for the path /N."""
 
     protocol_version = "HTTP/1.1"
 
@@ -54,73 +58,77 @@ class Provider(BaseHTTPRequestHandler):
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Quiet."""
+        """Suppress the request log."""
 
 
-class Server(ThreadingHTTPServer):
+class ProviderServer(ThreadingHTTPServer):
     address_family = socket.AF_INET6
 
     def server_bind(self) -> None:
-        self.socket.bind(self.server_address)  # without looking its name up
+        self.socket.bind(self.server_address)  # Skip the base class's name lookup.
 
     def handle_error(self, *_: object) -> None:
-        """Faults break connections."""
+        """Ignore errors, because faults break connections."""
 
 
-class World:
-    """The pod with its init container, and the peer of its node."""
+class PodEnvironment:
+    """A pod with its init container, and the peer on its node."""
 
     def __init__(self, hosts: TwoHosts, folder: Path, provider: Path) -> None:
-        self.hosts, self.provider, self.place = hosts, provider, netns.named_namespace(hosts.here)
+        self.hosts = hosts
+        self.provider = provider
+        self.namespace = netns.named_namespace(hosts.here)
         self.volume = outbound_redirect.certificate_volume(POD)
         self.volume.mkdir(parents=True)
-        made = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
-        assert made.exit_code == 0, made.exception
+        result = CliRunner().invoke(command.trust, [PAY, MAIL, "--volume", str(self.volume), "--ca", str(provider)])
+        assert result.exit_code == 0, result.exception
         self.host = Host(ProxySupervisor(folder / "proxy", SystemClock()), folder)
         self.faults: list[FaultDriver] = []
         self.connections = contextlib.ExitStack()
 
     def fault(self, name: str, calls: str = PAY, **parameters: Any) -> FaultDriver:
         node = NodeContext("here", (), pods=(POD,))
-        made = FaultDriver(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
-        made.fault = build_fault(self.host, name)
-        self.faults.append(made)
-        return made
+        driver = FaultDriver(name, {"calls": calls, **parameters}, self.host.data_dir, node=node)
+        driver.fault = build_fault(self.host, name)
+        self.faults.append(driver)
+        return driver
 
     def connect(self, host: str = PAY, address: str = V4, *, pinned: bool = False) -> http.client.HTTPConnection:
-        """A client that trusts what the init container has written, or only the provider."""
+        """Connect with the certificates that the init container wrote, or only the provider's if `pinned`."""
         trusted = self.provider if pinned else self.volume / "trusted" / "ca-certificates.crt"
         connection = http.client.HTTPConnection(host)
         self.connections.callback(connection.close)
-        with netns.call_in(self.place, lambda: socket.create_connection((address, 443), 10)) as sock:
+        with netns.call_in(self.namespace, lambda: socket.create_connection((address, 443), 10)) as sock:
             connection.sock = ssl.create_default_context(cafile=trusted).wrap_socket(sock, server_hostname=host)
         return connection
 
-    def ask(self, host: str = PAY, address: str = V4, *, pinned: bool = False) -> int:
+    def request(self, host: str = PAY, address: str = V4, *, pinned: bool = False) -> int:
         with contextlib.closing(self.connect(host, address, pinned=pinned)) as connection:
-            return status(connection)
+            return get_status(connection)
 
 
-def status(connection: http.client.HTTPConnection, path: str = "/") -> int:
+def get_status(connection: http.client.HTTPConnection, path: str = "/") -> int:
     connection.request("GET", path)
-    with connection.getresponse() as answer:
-        answer.read()
-        return answer.status
+    with connection.getresponse() as response:
+        response.read()
+        return response.status
 
 
 def is_closed(connection: http.client.HTTPConnection, seconds: float = 0) -> bool:
-    """As a pool checks it."""
+    """Check whether a connection is closed in the way that a connection pool does."""
     return bool(select.select([connection.sock], [], [], seconds)[0])
 
 
 @pytest.fixture
 def provider(hosts: TwoHosts, tmp_path: Path) -> Iterator[Path]:
-    """Its certificate."""
+    """Run the provider, and yield the file with its certificate."""
     file = tmp_path / "provider.pem"
     file.write_bytes(b"".join(create_server_certificate([PAY, MAIL, OTHER])))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(file)
-    with netns.call_in(netns.named_namespace(hosts.there), lambda: Server(("::", 443), Provider)) as server:
+    with netns.call_in(
+        netns.named_namespace(hosts.there), lambda: ProviderServer(("::", 443), ProviderHandler)
+    ) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield file
@@ -130,90 +138,99 @@ def provider(hosts: TwoHosts, tmp_path: Path) -> Iterator[Path]:
 @pytest.fixture
 async def world(
     hosts: TwoHosts, provider: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    """Whatever a test does, nothing is left in the pod's network or of its keys."""
+) -> AsyncIterator[PodEnvironment]:
+    """A pod and its peer. Teardown checks that no rules and no keys are left behind."""
     monkeypatch.setattr(outbound_redirect, "KUBELET_PODS_DIRECTORY", tmp_path / "pods")
     monkeypatch.setattr(
         target_resolver, "resolve_namespaces", lambda *_: [replace(netns.named_namespace(hosts.here), pod=str(POD))]
     )
     monkeypatch.setattr(host_resolver, "resolve_names_blocking", lambda _: [ip_network(V4)])
-    made, before = World(hosts, tmp_path, provider), hosts.look()
-    assert isinstance(made.host.proxy, ProxySupervisor)
-    await made.host.proxy.start()
+    environment = PodEnvironment(hosts, tmp_path, provider)
+    before = hosts.look()
+    assert isinstance(environment.host.proxy, ProxySupervisor)
+    await environment.host.proxy.start()
     try:
-        with made.connections:
-            yield made
-        for fault in made.faults:
+        with environment.connections:
+            yield environment
+        for fault in environment.faults:
             await fault.revert()
     finally:
-        await made.host.proxy.stop()
+        await environment.host.proxy.stop()
     assert hosts.look() == before
-    assert not list(made.host.data_dir.glob("faults/*"))
+    assert not list(environment.host.data_dir.glob("faults/*"))
 
 
-async def test_only_calls_to_the_host_fail(world: World) -> None:
-    assert world.ask() == 200
-    pay, mail = world.fault("http_error", statusCode=503), world.fault("rate_limit", MAIL, requestsPerSecond=0.01)
+async def test_only_calls_to_the_host_fail(world: PodEnvironment) -> None:
+    assert world.request() == 200
+    pay = world.fault("http_error", statusCode=503)
+    mail = world.fault("rate_limit", MAIL, requestsPerSecond=0.01)
     await pay.inject()
-    assert [world.ask(), world.ask(address=V6)] == [503, 503]
-    assert [world.ask(host, address, pinned=True) for host in (MAIL, OTHER) for address in (V4, V6)] == [200] * 4
+    assert [world.request(), world.request(address=V6)] == [503, 503]
+    assert [world.request(host, address, pinned=True) for host in (MAIL, OTHER) for address in (V4, V6)] == [200] * 4
     await mail.inject()
-    kept = world.connect(MAIL)
-    assert ({status(kept) for _ in range(3)}, world.ask(), world.ask(OTHER)) == ({200, 429}, 503, 200)
+    pooled = world.connect(MAIL)
+    assert ({get_status(pooled) for _ in range(3)}, world.request(), world.request(OTHER)) == ({200, 429}, 503, 200)
     assert (await pay.revert())["touched"] == 3
-    assert (status(kept), world.ask(pinned=True)) == (429, 200)
+    assert (get_status(pooled), world.request(pinned=True)) == (429, 200)
 
 
-async def test_a_pool_loses_its_idle_connections_and_no_call(world: World) -> None:
-    idle, busy, fault = world.connect(), world.connect(), world.fault("latency", latencyMs=1, match={"path": "/*"})
-    assert status(idle) == status(busy) == 200
-    await asyncio.sleep(0.05)  # the kernel's clock for connections is coarse
+async def test_a_pool_loses_its_idle_connections_and_no_call(world: PodEnvironment) -> None:
+    idle = world.connect()
+    busy = world.connect()
+    fault = world.fault("latency", latencyMs=1, match={"path": "/*"})
+    assert get_status(idle) == get_status(busy) == 200
+    await asyncio.sleep(0.05)  # The kernel's clock for connections is coarse.
     busy.request("GET", "/0.2")
     await fault.inject()
     assert await asyncio.to_thread(lambda: busy.getresponse().status) == 200
     assert await asyncio.to_thread(lambda: is_closed(idle, 10) and is_closed(busy, 10))
-    during = [world.connect(), world.connect(OTHER)]
-    assert [status(one) for one in during] == [200, 200]
+    opened_during_fault = [world.connect(), world.connect(OTHER)]
+    assert [get_status(connection) for connection in opened_during_fault] == [200, 200]
     await asyncio.sleep(0.05)
-    during[0].request("GET", "/0.2")
-    answer = asyncio.create_task(asyncio.to_thread(lambda: during[0].getresponse().status))
+    opened_during_fault[0].request("GET", "/0.2")
+    response = asyncio.create_task(asyncio.to_thread(lambda: opened_during_fault[0].getresponse().status))
     effect = await fault.revert()
-    assert (await answer, [is_closed(one) for one in during]) == (200, [True, True])
+    assert (await response, [is_closed(connection) for connection in opened_during_fault]) == (200, [True, True])
     assert (effect["closed_before"], {"escaped", "cut_at_end"} & effect.keys()) == (2, set())
 
 
-async def test_the_run_says_which_connections_escape(world: World) -> None:
-    unknown, fault = world.connect(address=V6), world.fault("http_error", statusCode=503)
+async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvironment) -> None:
+    unknown = world.connect(address=V6)
+    fault = world.fault("http_error", statusCode=503)
     await fault.inject()
-    assert await asyncio.to_thread(status, unknown) == 200
-    told = explain_no_effect(None, fault.targets[0], await fault.revert())
-    assert told == "calls may have escaped the fault on 1 connection that the pod had opened before the fault began"
-    assert status(unknown) == 200
+    assert await asyncio.to_thread(get_status, unknown) == 200
+    explanation = explain_no_effect(None, fault.targets[0], await fault.revert())
+    assert (
+        explanation == "calls may have escaped the fault on 1 connection that the pod had opened before the fault began"
+    )
+    assert get_status(unknown) == 200
 
 
-async def test_without_the_init_container_connections_have_faults_unread(world: World) -> None:
+async def test_without_the_init_container_only_faults_that_need_no_decryption_work(world: PodEnvironment) -> None:
     with pytest.raises(Refused, match=f"shop/web does not trust a raftchaos certificate for {OTHER}"):
         world.fault("http_error", OTHER).resolve()
     await world.fault("latency", OTHER, latencyMs=100).inject()
     began = time.monotonic()
-    assert (world.ask(OTHER, pinned=True), time.monotonic() - began > 0.1) == (200, True)
+    assert (world.request(OTHER, pinned=True), time.monotonic() - began > 0.1) == (200, True)
 
 
-async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_says_so(world: World) -> None:
+async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_reports_it(
+    world: PodEnvironment,
+) -> None:
     fault = world.fault("http_error", statusCode=503)
     await fault.inject()
     with pytest.raises(ssl.SSLCertVerificationError):
-        world.ask(pinned=True)
+        world.request(pinned=True)
     async with asyncio.timeout(10):
         while not (await fault.effects()).get("unread_pinned"):  # noqa: ASYNC110 - another process counts it
             await asyncio.sleep(0.02)
-    assert [world.ask(pinned=True) for _ in range(3)] == [200] * 3
-    told = explain_no_effect(None, fault.targets[0], await fault.revert())
-    assert told == "the fault could not touch 4 connections whose client refused the certificate of the proxy"
+    assert [world.request(pinned=True) for _ in range(3)] == [200] * 3
+    explanation = explain_no_effect(None, fault.targets[0], await fault.revert())
+    assert explanation == "the fault could not touch 4 connections whose client refused the certificate of the proxy"
 
 
-async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: World) -> None:
-    """It takes all connections but those of its own user, as that of Istio does."""
+async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: PodEnvironment) -> None:
+    """Like Istio's sidecar, this one intercepts all connections except those of its own user."""
     rule = "meta skuid != 1337 tcp dport 443 counter redirect to :15001"
     chain = f"chain out {{ type nat hook output priority -100; {rule}; }}"
     socat = "sh", "-c", f"exec socat -d -d TCP-LISTEN:15001,fork TCP:{V4}:443 2>&1"
@@ -221,47 +238,52 @@ async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: World)
     assert "listening" in world.hosts.line(sidecar)
     world.hosts.run("nft", "-f", "-", text=f"table ip mesh {{\n{chain}\n}}")
     await world.fault("http_modify", statusCode=299).inject()
-    assert (world.ask(), world.ask(OTHER), "counter packets 2 " in world.hosts.nft()) == (299, 200, True)
+    assert (world.request(), world.request(OTHER), "counter packets 2 " in world.hosts.nft()) == (299, 200, True)
     world.hosts.run("nft", "delete", "table", "ip", "mesh")
 
 
-async def test_handshakes_fail(world: World) -> None:
+async def test_handshakes_fail(world: PodEnvironment) -> None:
     await world.fault("tls_handshake", problem="expired").inject()
     with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
-        world.ask()
-    assert world.ask(OTHER) == 200
+        world.request()
+    assert world.request(OTHER) == 200
 
 
-async def test_the_proxy_verifies_the_service_and_serves_no_stranger(world: World) -> None:
+async def test_the_proxy_verifies_the_service_and_rejects_clients_outside_the_pod(world: PodEnvironment) -> None:
     (world.volume / "keys" / "authorities").write_bytes(create_server_certificate([PAY])[1])
     await world.fault("latency", latencyMs=1).inject()
     with pytest.raises((OSError, http.client.HTTPException)):
-        world.ask()
+        world.request()
     (port,) = world.host.pod_ports.values()
     assert port.listener is not None
-    own = TwoHosts.HERE[0], port.listener.getsockname()[1]
-    with netns.call_in(netns.named_namespace(world.hosts.there), lambda: socket.create_connection(own, 10)) as stranger:
-        stranger.sendall(b"GET / HTTP/1.1\r\n\r\n")
+    proxy_address = TwoHosts.HERE[0], port.listener.getsockname()[1]
+    with netns.call_in(
+        netns.named_namespace(world.hosts.there), lambda: socket.create_connection(proxy_address, 10)
+    ) as outsider:
+        outsider.sendall(b"GET / HTTP/1.1\r\n\r\n")
         with pytest.raises(ConnectionResetError):
-            stranger.recv(1)
+            outsider.recv(1)
 
 
 @pytest.mark.parametrize("linked", ["keys", f"keys/{PAY}.pem"])
-async def test_a_link_in_the_volume_leads_to_no_key_of_the_node(world: World, linked: str, tmp_path: Path) -> None:
+async def test_a_link_in_the_volume_leads_to_no_key_of_the_node(
+    world: PodEnvironment, linked: str, tmp_path: Path
+) -> None:
     (world.volume / linked).rename(tmp_path / "of-the-node")
     (world.volume / linked).symlink_to(tmp_path / "of-the-node")
     with pytest.raises(Refused, match="does not trust a raftchaos certificate"):
         world.fault("http_error").resolve()
 
 
-async def test_the_lease_and_the_undo_plan_end_it_without_main(world: World) -> None:
-    before, fault = world.hosts.look(), world.fault("http_error", statusCode=503)
+async def test_the_lease_and_the_undo_plan_end_a_fault_without_the_main_process(world: PodEnvironment) -> None:
+    before = world.hosts.look()
+    fault = world.fault("http_error", statusCode=503)
     await fault.inject()
-    kept = world.connect(OTHER)
-    assert (status(kept), world.ask()) == (200, 503)
+    pooled = world.connect(OTHER)
+    assert (get_status(pooled), world.request()) == (200, 503)
     step = fault.plan[-1]
-    assert not netns.call_in(world.place, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
+    assert not netns.call_in(world.namespace, lambda: nftables.renew(step["table"], [step["name"]], 0.001))
     wait_until(lambda: "expires" not in world.hosts.nft(), 10, "the lease has ended for the kernel")
-    assert (status(kept), world.ask(pinned=True)) == (200, 200)
+    assert (get_status(pooled), world.request(pinned=True)) == (200, 200)
     assert fault.reap()["touched"] == 1
-    assert (is_closed(kept), world.hosts.look(), list(world.host.data_dir.glob("faults/*"))) == (True, before, [])
+    assert (is_closed(pooled), world.hosts.look(), list(world.host.data_dir.glob("faults/*"))) == (True, before, [])

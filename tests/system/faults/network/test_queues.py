@@ -1,4 +1,4 @@
-"""Bandwidth and netem, seen by a stranger: a client's own clock."""
+"""Tests of bandwidth limits and netem, measured with a client's own clock."""
 
 from __future__ import annotations
 
@@ -16,24 +16,31 @@ from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namesp
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
 
 
-async def test_what_goes_out_is_as_slow_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
-    fault = make("network_bandwidth", ports=f"{PORT}-{PORT + 2}", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=400, direction="outgoing")  # fmt: skip # noqa: E501
+async def test_outgoing_traffic_is_limited_to_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make(
+        "network_bandwidth",
+        ports=f"{PORT}-{PORT + 2}",
+        hosts=SERVER_IPV4,
+        interface="wire",
+        kilobytesPerSecond=400,
+        direction="outgoing",
+    )
     await fault.inject()
     assert fault.targets == (f"interface:netns={hosts.inode},wire",)
-    found = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=3.0)
-    assert 400_000 * 0.8 < found < 400_000 * 1.02, "headers count, too"
+    rate = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=3.0)
+    assert 400_000 * 0.8 < rate < 400_000 * 1.02, "headers count, too"
     assert (await fault.effects())["bytes"] > 900_000
     assert await measure_network(hosts, "push", host=SERVER_IPV6, port=PORT, seconds=0.5) > 1_000_000, "another host"
     assert (await fault.revert())["touched"] > 0
 
 
-async def test_a_very_slow_link_carries_what_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
-    """Its queue is shorter than what the kernel hands over at once."""
+async def test_a_very_slow_link_carries_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
+    """The queue of such a link is shorter than the amount that the kernel hands over at once."""
     await make(
         "network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=64, direction="outgoing"
     ).inject()
-    found = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=6.0)
-    assert 64_000 * 0.8 < found < 64_000 * 1.1
+    rate = await measure_network(hosts, "push", host=SERVER_IPV4, port=PORT, seconds=6.0)
+    assert 64_000 * 0.8 < rate < 64_000 * 1.1
 
 
 async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -45,19 +52,19 @@ async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: 
     assert effect["touched"] == 0
 
 
-async def test_what_comes_in_is_as_slow_as_was_said(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_incoming_traffic_is_limited_to_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=400, direction="incoming")
     await fault.inject()
-    found = await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=5.0, after=2.0)
-    assert 400_000 * 0.7 < found < 400_000 * 1.1
+    rate = await measure_network(hosts, "pull", host=SERVER_IPV4, port=PORT, seconds=5.0, after=2.0)
+    assert 400_000 * 0.7 < rate < 400_000 * 1.1
     assert "htb" not in hosts.look(), "no queue is needed for it"
     assert (await fault.effects())["dropped"] > 0
     assert await measure_network(hosts, "pull", host=SERVER_IPV6, port=PORT, seconds=0.5) > 1_000_000
 
 
 async def test_a_queue_of_the_host_is_never_replaced(hosts: TwoHosts, make: FaultFactory) -> None:
-    words = "tc qdisc add dev wire root handle 7: tbf rate 10mbit burst 32k latency 1s"
-    hosts.run(*words.split())
+    command = "tc qdisc add dev wire root handle 7: tbf rate 10mbit burst 32k latency 1s"
+    hosts.run(*command.split())
     before = hosts.look()
     with pytest.raises(Refused, match=r"wire already has a custom queueing discipline \(tbf 7: root\)"):
         await make("network_bandwidth", hosts=SERVER_IPV4, interface="wire").inject()
@@ -65,7 +72,7 @@ async def test_a_queue_of_the_host_is_never_replaced(hosts: TwoHosts, make: Faul
     hosts.run("tc", "qdisc", "del", "dev", "wire", "root")
 
 
-async def test_a_queue_that_somebody_deletes_is_told(hosts: TwoHosts, make: FaultFactory) -> None:
+async def test_a_queue_deleted_from_outside_is_reported(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("network_bandwidth", hosts=SERVER_IPV4)
     await fault.inject()
     assert not await fault.fault.ended_early()
@@ -73,21 +80,21 @@ async def test_a_queue_that_somebody_deletes_is_told(hosts: TwoHosts, make: Faul
     assert list((await fault.fault.ended_early()).values()) == ["its queueing discipline was deleted"]
 
 
-async def test_the_interface_is_that_which_leads_to_the_hosts(hosts: TwoHosts, make: FaultFactory) -> None:
-    def chosen(**wanted: Any) -> list[str]:
-        return [target.rpartition(",")[2] for target in make("network_bandwidth", **wanted).resolve()]
+async def test_the_interface_is_chosen_by_the_route_to_the_hosts(hosts: TwoHosts, make: FaultFactory) -> None:
+    def interfaces(**parameters: Any) -> list[str]:
+        return [target.rpartition(",")[2] for target in make("network_bandwidth", **parameters).resolve()]
 
     with pytest.raises(UsageError, match="none could be determined from the routing table"):
-        chosen(ports=PORT)
+        interfaces(ports=PORT)
     hosts.run("ip", "link", "add", "far", "type", "veth", "peer", "name", "away")
     hosts.run("ip", "link", "set", "far", "up")
     hosts.run("ip", "route", "add", "default", "dev", "far")
     try:
-        assert chosen(ports=PORT) == ["far"]
-        assert chosen(hosts=[SERVER_IPV4, SERVER_IPV6]) == ["wire"]
-        assert chosen(hosts="192.0.2.1") == ["far"]
-        assert chosen(hosts="10.0.0.0/8") == ["far", "wire"]
-        assert chosen(hosts=["fe00::1", SERVER_IPV4]) == ["wire"], "an address to which nothing leads is left out"
+        assert interfaces(ports=PORT) == ["far"]
+        assert interfaces(hosts=[SERVER_IPV4, SERVER_IPV6]) == ["wire"]
+        assert interfaces(hosts="192.0.2.1") == ["far"]
+        assert interfaces(hosts="10.0.0.0/8") == ["far", "wire"]
+        assert interfaces(hosts=["fe00::1", SERVER_IPV4]) == ["wire"], "an address without a route is ignored"
     finally:
         hosts.run("ip", "link", "del", "far")
 
@@ -98,7 +105,7 @@ async def test_netem(hosts: TwoHosts, tmp_path: Path, require: Callable[[bool, s
     await getattr(NetemChecks(hosts, tmp_path), check)()
 
 
-def test_without_netem_it_says_what_to_use(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_without_netem_an_alternative_is_suggested(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     problem = FaultDriver("network_delay", {}, tmp_path).fault.unsupported_reason()
     if capabilities.check_requirement("netem"):

@@ -1,4 +1,4 @@
-"""A stage of processes."""
+"""Fixtures for the tests of process faults."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.host.target_processes import TargetProcesses
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Iterator[TargetProcesses]:
-    """No process yet."""
-    made = TargetProcesses(tmp_path)
-    yield made
-    made.close()
+    """An initially empty set of target processes."""
+    processes = TargetProcesses(tmp_path)
+    yield processes
+    processes.close()

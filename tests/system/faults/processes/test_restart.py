@@ -1,4 +1,4 @@
-"""Restarts by a command or by systemd, which the processes themselves tell."""
+"""Tests of restarts by a command or by systemd, verified on the processes themselves."""
 
 from __future__ import annotations
 
@@ -19,54 +19,56 @@ from tests.support.host.target_processes import SLEEPER_SCRIPT, TargetProcesses
 from tests.support.waiting import until
 
 
-def command_of(folder: Path, name: str, text: str) -> None:
-    """A command that the operator allows."""
+def write_command(folder: Path, name: str, text: str) -> None:
+    """Write a Python command into a plug-in folder."""
     script = folder / name
     script.write_text(f"#!{sys.executable}\n{text}")
     script.chmod(0o755)
 
 
-async def forgotten(fault: FaultDriver) -> None:
-    """Ends its use as the executor does, and waits until its command is reaped: that may outlast the restart, and
-    Python warns of a process that nobody has waited for."""
+async def forget_and_reap(fault: FaultDriver) -> None:
+    """Forget the injection as the executor does, and wait until its command has been reaped.
+
+    The command may outlast the restart, and Python warns about a process that was never waited for.
+    """
     for target in fault.targets:
         await fault.fault.forget(INJECTION_KEY, target)
-    await until(lambda: not any(each.name() == "timeout" for each in psutil.Process().children()), 60)
+    await until(lambda: not any(process.name() == "timeout" for process in psutil.Process().children()), 60)
 
 
-async def test_a_command_restarts_and_the_processes_tell(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_a_restart_by_a_command_is_detected_from_the_processes(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     plugins = tmp_path / "plugins"
     plugins.mkdir()
-    command_of(plugins, "restart-it", "import os, signal, sys; os.kill(int(sys.argv[1]), signal.SIGTERM)")
-    wanted = {"command": ["restart-it", str(child.pid)], "commandLine": f"*{SLEEPER_SCRIPT} {stage.word}"}
-    fault = FaultDriver("process_restart", wanted, tmp_path, plugins=plugins)
+    write_command(plugins, "restart-it", "import os, signal, sys; os.kill(int(sys.argv[1]), signal.SIGTERM)")
+    parameters = {"command": ["restart-it", str(child.pid)], "commandLine": f"*{SLEEPER_SCRIPT} {stage.word}"}
+    fault = FaultDriver("process_restart", parameters, tmp_path, plugins=plugins)
     assert fault.resolve() == ("command:restart-it",)
     await fault.inject()
     assert child.wait(5) == -signal.SIGTERM
     assert await fault.revert() == {"restarted": 1, "touched": 1}
-    await forgotten(fault)
+    await forget_and_reap(fault)
 
 
 async def test_a_command_that_outlives_its_run_leaves_no_zombie(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
-    command_of(tmp_path, "slow", "import time; time.sleep(1.5)")
+    write_command(tmp_path, "slow", "import time; time.sleep(1.5)")
     fault = FaultDriver(
         "process_restart", {"command": ["slow"], "commandLine": stage.pattern}, tmp_path, plugins=tmp_path
     )
     await fault.inject()
-    (command,) = [each for each in psutil.Process().children() if each.name() == "timeout"]
-    await forgotten(fault)
+    (command,) = [process for process in psutil.Process().children() if process.name() == "timeout"]
+    await forget_and_reap(fault)
     assert not command.is_running()
 
 
 async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
-    command_of(tmp_path, "idle", "")
-    command_of(tmp_path, "broken", "raise SystemExit(3)")
+    write_command(tmp_path, "idle", "")
+    write_command(tmp_path, "broken", "raise SystemExit(3)")
     for name in ("idle", "broken"):
-        wanted = {"command": [name], "commandLine": stage.pattern}
-        fault = FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path)
+        parameters = {"command": [name], "commandLine": stage.pattern}
+        fault = FaultDriver("process_restart", parameters, tmp_path, plugins=tmp_path)
         if name == "idle":
             await fault.inject()
             assert await fault.revert() == {"restarted": 0, "touched": 0}
@@ -77,20 +79,20 @@ async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProc
 
 def test_only_commands_that_the_operator_allows_run(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
-    wanted = {"command": ["true"], "commandLine": stage.pattern}
+    parameters = {"command": ["true"], "commandLine": stage.pattern}
     with pytest.raises(Refused, match="cannot run an experiment's commands"):
-        FaultDriver("process_restart", wanted, tmp_path).resolve()
+        FaultDriver("process_restart", parameters, tmp_path).resolve()
     with pytest.raises(Refused, match=r"refusing to run the command true: .*No such file"):
-        FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
-    command_of(tmp_path, "true", "")
+        FaultDriver("process_restart", parameters, tmp_path, plugins=tmp_path).resolve()
+    write_command(tmp_path, "true", "")
     (tmp_path / "true").chmod(0o777)
     with pytest.raises(Refused, match=r"refusing to run the command true: .*can be changed by other users"):
-        FaultDriver("process_restart", wanted, tmp_path, plugins=tmp_path).resolve()
+        FaultDriver("process_restart", parameters, tmp_path, plugins=tmp_path).resolve()
 
 
 @pytest.fixture
 def unit(require: Callable[[bool, str], None]) -> Iterator[str]:
-    """A service of systemd's, running."""
+    """The name of a running systemd service."""
     require(Path("/run/systemd/system").is_dir(), "systemd as the first process")
     name = f"raftchaos-test-{os.getpid()}.service"
     file = Path("/run/systemd/system") / name
@@ -118,7 +120,7 @@ async def test_a_unit_is_restarted(unit: str, tmp_path: Path) -> None:
     while (await fault.effects())["restarted"] == 0:  # noqa: ASYNC110 - the timeout of the test bounds it
         await asyncio.sleep(0.1)
     assert await fault.revert() == {"restarted": 1, "touched": 1}
-    await forgotten(fault)
+    await forget_and_reap(fault)
     assert main_pid(unit) not in (before, "0")
     with pytest.raises(NotFound, match="has no unit"):
         FaultDriver("process_restart", {"unit": "raftchaos-none.service"}, tmp_path).resolve()

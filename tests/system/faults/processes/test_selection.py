@@ -1,4 +1,4 @@
-"""Which processes are meant: by pid file, port, name and container, and who is never meant."""
+"""Tests of selecting processes by PID file, port, name and container, and of processes that are never selected."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.waiting import until
 
 __all__ = ["container"]  # a fixture
 
-# ---- who is meant
+# ---- selectors
 
 
 async def test_by_pid_file(stage: TargetProcesses, tmp_path: Path) -> None:
@@ -39,21 +39,21 @@ async def test_by_pid_file(stage: TargetProcesses, tmp_path: Path) -> None:
 
 
 def test_a_dry_run_names_the_processes(stage: TargetProcesses, tmp_path: Path) -> None:
-    """A pattern such as python3* may match more than was meant."""
+    """A pattern such as python3* may match more processes than intended."""
     children = [stage.start(), stage.start()]
-    named = [f"{child.pid} ({Path(f'/proc/{child.pid}/comm').read_text().strip()})" for child in children]
-    by_word = {"commandLine": stage.pattern}
-    for name, parameters, said in (
-        ("process_kill", {}, [f"sends SIGKILL to {one}" for one in named]),
-        ("process_kill", {"signal": "HUP", "count": 1}, [f"sends SIGHUP to 1 of {', '.join(named)}"]),
-        ("process_kill", {"every": {"seconds": 1}}, [f"sends SIGKILL to {', '.join(named)}"]),
-        ("process_pause", {}, [f"stops {one}" for one in named]),
-        ("file_descriptors", {}, [f"limits {one}" for one in named]),
+    labels = [f"{child.pid} ({Path(f'/proc/{child.pid}/comm').read_text().strip()})" for child in children]
+    selector = {"commandLine": stage.pattern}
+    for name, parameters, expected in (
+        ("process_kill", {}, [f"sends SIGKILL to {label}" for label in labels]),
+        ("process_kill", {"signal": "HUP", "count": 1}, [f"sends SIGHUP to 1 of {', '.join(labels)}"]),
+        ("process_kill", {"every": {"seconds": 1}}, [f"sends SIGKILL to {', '.join(labels)}"]),
+        ("process_pause", {}, [f"stops {label}" for label in labels]),
+        ("file_descriptors", {}, [f"limits {label}" for label in labels]),
     ):
-        assert sorted(FaultDriver(name, {**by_word, **parameters}, tmp_path).foretell()) == sorted(said)
+        assert sorted(FaultDriver(name, {**selector, **parameters}, tmp_path).foretell()) == sorted(expected)
 
 
-LISTENER = """
+LISTENER_SCRIPT = """
 import os, socket, time
 s = socket.socket(); s.bind(("127.0.0.1", 0)); s.listen()
 open(os.environ["PORT"], "w").write(str(s.getsockname()[1]))
@@ -62,10 +62,10 @@ print("up", flush=True); time.sleep(600)
 
 
 async def test_by_listening_port(stage: TargetProcesses, tmp_path: Path) -> None:
-    place = tmp_path / "port"
-    child = stage.start(code=LISTENER, env={**os.environ, "PORT": str(place)})
-    port = int(place.read_text())
-    with socket.create_connection(("127.0.0.1", port)):  # a client of it is not meant
+    port_file = tmp_path / "port"
+    child = stage.start(code=LISTENER_SCRIPT, env={**os.environ, "PORT": str(port_file)})
+    port = int(port_file.read_text())
+    with socket.create_connection(("127.0.0.1", port)):  # A client of the port is not selected.
         assert FaultDriver("process_kill", {"port": port}, tmp_path).resolve() == (target_name(child),)
     with pytest.raises(NotFound, match="found no process for port=1"):
         FaultDriver("process_kill", {"port": 1}, tmp_path).resolve()
@@ -74,10 +74,10 @@ async def test_by_listening_port(stage: TargetProcesses, tmp_path: Path) -> None
 async def test_by_name(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     name = psutil.Process(child.pid).name()
-    both = {"name": f"{name[:4]}*", "commandLine": stage.pattern}
-    assert FaultDriver("process_kill", both, tmp_path).resolve() == (target_name(child),)
+    selector = {"name": f"{name[:4]}*", "commandLine": stage.pattern}
+    assert FaultDriver("process_kill", selector, tmp_path).resolve() == (target_name(child),)
     with pytest.raises(NotFound):
-        FaultDriver("process_kill", {**both, "name": "nginx"}, tmp_path).resolve()
+        FaultDriver("process_kill", {**selector, "name": "nginx"}, tmp_path).resolve()
 
 
 @pytest.mark.parametrize("name", ["process_kill", "process_pause", "file_descriptors"])
@@ -90,13 +90,13 @@ def test_a_pattern_that_matches_the_peer_is_refused(name: str, stage: TargetProc
     assert process_state(child) in "RS"
 
 
-def test_threads_of_the_kernel_are_never_meant(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_kernel_threads_are_never_selected(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
     require(psutil.pid_exists(2) and psutil.Process(2).name() == "kthreadd", "a host's own processes (no container)")
     with pytest.raises(NotFound, match="only threads of the kernel"):
         FaultDriver("process_kill", {"name": "kthreadd"}, tmp_path).resolve()
 
 
-UNPRIVILEGED = """
+UNPRIVILEGED_SCRIPT = """
 import os, sys
 from pathlib import Path
 from raftchaos.errors import Refused
@@ -110,7 +110,7 @@ except Refused as error:
 """
 
 
-WRAPPED = """
+PID_WRAPAROUND_SCRIPT = """
 import subprocess, time
 from pathlib import Path
 from raftchaos.faults.process.procfs import oldest_pid
@@ -125,26 +125,38 @@ print(oldest_pid(reversed(started)))
 """
 
 
-def test_the_first_process_of_a_container_may_have_a_higher_number(require: Callable[[bool, str], None]) -> None:
-    """The kernel gives the lowest numbers again after the highest one."""
+def test_the_first_process_of_a_container_may_have_a_higher_pid(require: Callable[[bool, str], None]) -> None:
+    """PIDs wrap around after the highest one."""
     require(os.geteuid() == 0, "root")
-    command = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", sys.executable, "-c", WRAPPED]
+    command = [
+        "unshare",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "--mount-proc",
+        sys.executable,
+        "-c",
+        PID_WRAPAROUND_SCRIPT,
+    ]
     assert subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout == "501\n"
 
 
 @pytest.mark.parametrize(
     ("name", "capability"), [("process_kill", "CAP_KILL"), ("file_descriptors", "CAP_SYS_RESOURCE")]
 )
-def test_without_the_permission_it_says_which(
+def test_a_missing_capability_is_named(
     name: str, capability: str, stage: TargetProcesses, tmp_path: Path, require: Callable[[bool, str], None]
 ) -> None:
     require(os.geteuid() == 0, "the permission to become another user (run as root)")
     child = stage.start()
-    done = subprocess.run(
-        [sys.executable, "-c", UNPRIVILEGED, name], input=stage.pattern,
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert capability in done.stdout, done
+    process = subprocess.run(
+        [sys.executable, "-c", UNPRIVILEGED_SCRIPT, name],
+        input=stage.pattern,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert capability in process.stdout, process
     assert child.poll() is None
 
 
@@ -152,17 +164,17 @@ def test_without_the_permission_it_says_which(
 
 
 async def test_the_processes_of_a_container(container: Containerd, tmp_path: Path) -> None:
-    wanted = {"container": container.name[:12]}
+    selector = {"container": container.name[:12]}
     first = f"process:{container.pid}"
-    assert FaultDriver("process_pause", wanted, tmp_path).resolve() == (first,)
-    assert FaultDriver("process_pause", {**wanted, "port": 8080}, tmp_path).resolve() == (first,)
+    assert FaultDriver("process_pause", selector, tmp_path).resolve() == (first,)
+    assert FaultDriver("process_pause", {**selector, "port": 8080}, tmp_path).resolve() == (first,)
     with pytest.raises(NotFound):
-        FaultDriver("process_pause", {**wanted, "name": "nginx"}, tmp_path).resolve()
-    pause = FaultDriver("process_pause", wanted, tmp_path)
+        FaultDriver("process_pause", {**selector, "name": "nginx"}, tmp_path).resolve()
+    pause = FaultDriver("process_pause", selector, tmp_path)
     await pause.inject()
     assert psutil.Process(container.pid).status() == psutil.STATUS_STOPPED
     await pause.revert()
-    kill = FaultDriver("process_kill", wanted, tmp_path)
+    kill = FaultDriver("process_kill", selector, tmp_path)
     await kill.inject()
     await until(lambda: not container.running())
     assert (await kill.revert())["touched"] == 1

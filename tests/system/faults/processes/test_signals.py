@@ -1,4 +1,4 @@
-"""Signals to and pauses of real processes, seen from outside in /proc; and nobody else is touched."""
+"""Tests of signaling and pausing real processes, observed in /proc. Other processes must stay unaffected."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from tests.support.waiting import until
 
 
 async def test_every_selected_process_is_killed_and_no_other(stage: TargetProcesses, tmp_path: Path) -> None:
-    victims, other = [stage.start("a"), stage.start("b")], stage.start("c")
+    victims = [stage.start("a"), stage.start("b")]
+    other = stage.start("c")
     fault = FaultDriver("process_kill", {"commandLine": f"*{stage.word} [ab]"}, tmp_path)
     assert fault.resolve() == tuple(sorted(map(target_name, victims)))
     await fault.inject()
@@ -36,8 +37,9 @@ async def test_any_signal_is_sent(stage: TargetProcesses, tmp_path: Path) -> Non
     assert child.poll() is None
 
 
-async def test_another_process_with_the_number_is_not_killed(stage: TargetProcesses, tmp_path: Path) -> None:
-    first, second = stage.start("first"), stage.start("second")
+async def test_a_process_that_reuses_the_pid_is_not_killed(stage: TargetProcesses, tmp_path: Path) -> None:
+    first = stage.start("first")
+    second = stage.start("second")
     fault = FaultDriver("process_kill", {"commandLine": f"*{stage.word} first"}, tmp_path)
     fault.targets = fault.resolve()
     fault.fault.undo_steps("k", fault.targets[0])
@@ -49,14 +51,14 @@ async def test_another_process_with_the_number_is_not_killed(stage: TargetProces
     assert first.poll() is None
 
 
-async def test_a_repeated_kill_finds_who_came_after(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_a_repeated_kill_finds_replacement_processes(stage: TargetProcesses, tmp_path: Path) -> None:
     fault = FaultDriver("process_kill", {"commandLine": stage.pattern, "every": {"seconds": 1}}, tmp_path)
     first = stage.start()
     assert fault.resolve() == (f"processes:commandLine={stage.pattern}",)
     await fault.inject()
     assert first.wait(5) == -signal.SIGKILL
     assert (await fault.revert())["signalled"] == 1
-    await fault.again()  # nobody is there: it is being started again
+    await fault.again()  # No process matches while it is being restarted.
     assert (await fault.revert())["signalled"] == 0
     second = stage.start()
     await fault.again()
@@ -64,7 +66,7 @@ async def test_a_repeated_kill_finds_who_came_after(stage: TargetProcesses, tmp_
     assert (await fault.revert())["signalled"] == 1
 
 
-async def test_of_many_some_are_drawn_by_the_seed(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_a_count_selects_processes_by_the_seed(stage: TargetProcesses, tmp_path: Path) -> None:
     children = [stage.start(str(number)) for number in range(4)]
     fault = FaultDriver("process_kill", {"commandLine": stage.pattern, "count": 1}, tmp_path)
     await fault.inject(seed=1)
@@ -76,8 +78,9 @@ async def test_of_many_some_are_drawn_by_the_seed(stage: TargetProcesses, tmp_pa
 # ---- pause
 
 
-async def test_a_paused_process_stands_and_goes_on(stage: TargetProcesses, tmp_path: Path) -> None:
-    child, other = stage.start("one"), stage.start("two")
+async def test_a_paused_process_stops_and_resumes(stage: TargetProcesses, tmp_path: Path) -> None:
+    child = stage.start("one")
+    other = stage.start("two")
     fault = FaultDriver("process_pause", {"commandLine": f"*{stage.word} one"}, tmp_path)
     await fault.inject()
     assert process_state(child) == "T"
@@ -94,19 +97,19 @@ async def test_a_paused_process_stands_and_goes_on(stage: TargetProcesses, tmp_p
     assert process_state(child) in "RS"
 
 
-async def test_a_process_that_somebody_lets_go_on_is_told(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_a_process_resumed_from_outside_is_reported(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     fault = FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path)
     await fault.inject()
     assert not await fault.fault.ended_early()
     child.send_signal(signal.SIGCONT)
     await until(lambda: process_state(child) != "T")
-    assert [lost for _, lost in await fault.fault.ended_early()] == [target_name(child)]
+    assert [target for _, target in await fault.fault.ended_early()] == [target_name(child)]
     await fault.revert()
     assert not await fault.fault.ended_early()
 
 
-async def test_the_reaper_lets_it_go_on(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_the_reaper_resumes_a_paused_process(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     fault = FaultDriver("process_pause", {"commandLine": stage.pattern}, tmp_path)
     await fault.inject()
@@ -116,10 +119,10 @@ async def test_the_reaper_lets_it_go_on(stage: TargetProcesses, tmp_path: Path) 
     child.kill()
     child.wait()
     assert fault.reap() == {"touched": 0}
-    assert (await fault.revert())["touched"] == 1  # it did stand
+    assert (await fault.revert())["touched"] == 1  # The process was paused nevertheless.
 
 
-async def test_what_stands_already_is_refused(stage: TargetProcesses, tmp_path: Path) -> None:
+async def test_an_already_paused_process_is_refused(stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     child.send_signal(signal.SIGSTOP)
     await until(lambda: process_state(child) == "T")

@@ -1,4 +1,4 @@
-"""A signal that does nothing to a process has not touched it."""
+"""Tests that a signal without effect on a process does not count as touching it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.host.fault_driver import FaultDriver
 
-SLEEPER = """
+SLEEPER_SCRIPT = """
 import os, signal, sys
 exec(sys.argv[2])
 print(os.getpid(), flush=True)
@@ -25,8 +25,8 @@ BLOCKS = "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
 HANDLES = "signal.signal(signal.SIGTERM, lambda *_: None)"
 
 
-def started(*command: str) -> subprocess.Popen[bytes]:
-    """A process that has said its number."""
+def start_process(*command: str) -> subprocess.Popen[bytes]:
+    """Start a process, and wait until it has printed its PID."""
     process = subprocess.Popen(command, stdout=subprocess.PIPE)
     assert process.stdout is not None
     assert process.stdout.readline()
@@ -44,11 +44,11 @@ def started(*command: str) -> subprocess.Popen[bytes]:
         (IGNORES, "SIGKILL", 1),
     ],
 )
-async def test_what_a_signal_does(does: str, name: str, touched: int, tmp_path: Path) -> None:
-    word = f"{tmp_path}-victim"
-    process = started(sys.executable, "-c", SLEEPER, word, does)
+async def test_only_a_signal_with_an_effect_counts(does: str, name: str, touched: int, tmp_path: Path) -> None:
+    marker = f"{tmp_path}-victim"
+    process = start_process(sys.executable, "-c", SLEEPER_SCRIPT, marker, does)
     try:
-        fault = FaultDriver("process_kill", {"commandLine": f"*{word}*", "signal": name}, tmp_path)
+        fault = FaultDriver("process_kill", {"commandLine": f"*{marker}*", "signal": name}, tmp_path)
         await fault.inject()
         effect = await fault.revert()
         assert effect["touched"] == touched
@@ -61,8 +61,10 @@ async def test_what_a_signal_does(does: str, name: str, touched: int, tmp_path: 
 async def test_the_first_process_of_a_container_has_no_default_actions(tmp_path: Path) -> None:
     if os.geteuid():
         pytest.skip("the permission to make namespaces (run as root)")
-    word = f"{tmp_path}-first"
-    process = started("unshare", "--pid", "--fork", "--kill-child", sys.executable, "-c", SLEEPER, word, "pass")
+    marker = f"{tmp_path}-first"
+    process = start_process(
+        "unshare", "--pid", "--fork", "--kill-child", sys.executable, "-c", SLEEPER_SCRIPT, marker, "pass"
+    )
     try:
         (first,) = psutil.Process(process.pid).children()
         (tmp_path / "pid").write_text(str(first.pid))

@@ -1,4 +1,4 @@
-"""Real proxy processes between real sockets on loopback; what they report is compared with what was measured."""
+"""Fixtures for tests that run a real proxy process on loopback and compare its reports with measurements."""
 
 from __future__ import annotations
 
@@ -17,6 +17,6 @@ async def world(tmp_path: Path) -> AsyncIterator[ProxyProcessDriver]:
     """A proxy process in front of an HTTP service and an echo service."""
     process = ProxySupervisor(tmp_path / "proxy.sock", SystemClock(), log_path=tmp_path / "proxy.log")
     await process.start()
-    async with ProxyProcessDriver.open(process) as opened:
-        yield opened
+    async with ProxyProcessDriver.open(process) as driver:
+        yield driver
     await process.stop()

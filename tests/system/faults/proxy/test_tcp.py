@@ -1,4 +1,4 @@
-"""The faults of TCP streams, measured from outside: a client's own clock, the bytes that it got, errors of sockets."""
+"""Tests of TCP stream faults, measured by a client: elapsed time, received bytes and socket errors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ from tests.support.proxy.process_driver import ProxyProcessDriver
 @pytest.mark.parametrize("milliseconds", [5, 50])
 async def test_latency_as_the_client_sees_it(world: ProxyProcessDriver, milliseconds: int) -> None:
     reader, writer = await world.connect("echo")
-    run, times = await inject(world, "latency", latencyMs=milliseconds), []
+    run = await inject(world, "latency", latencyMs=milliseconds)
+    times = []
     for _ in range(60):
         begin = time.monotonic()
         writer.write(b"\x00")
@@ -55,8 +56,11 @@ async def test_latency_from_a_measurement(world: ProxyProcessDriver) -> None:
 
 @pytest.mark.parametrize("direction", ["downstream", "upstream"])
 async def test_bandwidth_within_three_percent(world: ProxyProcessDriver, direction: str) -> None:
-    run, expected, errors = await inject(world, "bandwidth", kilobytesPerSecond=200, direction=direction), 2.0, []
-    while not errors or (abs(errors[-1]) > 0.03 and len(errors) < 4):  # others may use this machine
+    run = await inject(world, "bandwidth", kilobytesPerSecond=200, direction=direction)
+    expected = 2.0
+    errors = []
+    # Retry, because the machine may be busy.
+    while not errors or (abs(errors[-1]) > 0.03 and len(errors) < 4):
         reader, writer = await world.connect("echo")
         begin = time.monotonic()
         writer.write(DATA)
@@ -78,7 +82,7 @@ async def test_slow_close(world: ProxyProcessDriver) -> None:
     assert (await world.process.revert(run))["touched"] == 1
 
 
-async def test_timeout_is_a_cable_that_was_pulled_and_put_back(world: ProxyProcessDriver) -> None:
+async def test_a_blackhole_holds_data_and_delivers_it_after_the_revert(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect("echo")
     run = await inject(world, "blackhole")
     writer.write(DATA[:5000])
@@ -89,7 +93,7 @@ async def test_timeout_is_a_cable_that_was_pulled_and_put_back(world: ProxyProce
     assert (effect["touched"], effect["bytes"]) == (1, 5000)
 
 
-async def test_timeout_closes_after_its_time(world: ProxyProcessDriver) -> None:
+async def test_a_blackhole_closes_the_connection_after_its_timeout(world: ProxyProcessDriver) -> None:
     await inject(world, "blackhole", closeAfterMs=400)
     begin = time.monotonic()
     reader, writer = await world.connect("echo")
@@ -136,31 +140,33 @@ async def test_corrupt(world: ProxyProcessDriver, mode: str) -> None:
     reader, writer = await world.connect("echo")
     writer.write(b"\x00" + DATA)
     writer.write_eof()
-    got = await reader.read(-1)
+    received = await reader.read(-1)
     effect = await world.process.revert(run)
     if mode == "truncation":
-        assert len(got) + effect["bytes"] == len(DATA) + 1
+        assert len(received) + effect["bytes"] == len(DATA) + 1
         assert effect["touched"] > 0
     else:
-        assert sum(a != b for a, b in zip(got, b"\x00" + DATA, strict=True)) == effect["touched"]
+        assert sum(a != b for a, b in zip(received, b"\x00" + DATA, strict=True)) == effect["touched"]
         assert 200 < effect["touched"] < 700
 
 
-async def connected(world: ProxyProcessDriver) -> str:
-    """How a connection ends that sends nothing."""
+async def idle_connection_outcome(world: ProxyProcessDriver) -> str:
+    """Return how a connection that sends nothing is ended."""
     try:
         reader, _ = await world.connect("echo")
-    except ConnectionResetError:  # it came before the client had looked whether it is connected
+    except ConnectionResetError:  # The reset arrived before the client had checked the connection.
         return "reset"
     return await wait_for_close(reader)
 
 
-async def test_refuse_closes_the_port_once_somebody_has_come_and_leaves_what_is_open(world: ProxyProcessDriver) -> None:
+async def test_connection_refused_closes_the_port_after_the_first_client_and_keeps_open_connections(
+    world: ProxyProcessDriver,
+) -> None:
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     run = await inject(world, "connection_refused")
-    assert await connected(world) == "reset"
+    assert await idle_connection_outcome(world) == "reset"
     for _ in range(3):
         with pytest.raises(ConnectionRefusedError):
             await world.connect("echo")
@@ -173,34 +179,36 @@ async def test_refuse_closes_the_port_once_somebody_has_come_and_leaves_what_is_
     assert await echo_seconds(world) < SLACK_SECONDS
 
 
-async def test_refuse_has_touched_nothing_if_nobody_comes(world: ProxyProcessDriver) -> None:
+async def test_connection_refused_touches_nothing_without_a_client(world: ProxyProcessDriver) -> None:
     reader, writer = await world.connect("echo")
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
-    first, second = await inject(world, "connection_refused"), await inject(world, "connection_refused")
+    first = await inject(world, "connection_refused")
+    second = await inject(world, "connection_refused")
     assert (await world.process.revert(first))["touched"] == 0
-    assert await connected(world) == "reset"
+    assert await idle_connection_outcome(world) == "reset"
     third = await inject(world, "connection_refused")
     assert (await world.process.revert(second))["touched"] == 1
-    assert (await world.process.revert(third))["touched"] == 0, "whom another one had refused does not count"
+    assert (await world.process.revert(third))["touched"] == 0, "a client that another fault refused does not count"
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     assert await echo_seconds(world) < SLACK_SECONDS
 
 
-async def test_refuse_comes_and_goes_with_a_pulse(world: ProxyProcessDriver) -> None:
+async def test_connection_refused_follows_a_pulse(world: ProxyProcessDriver) -> None:
     pulse = {"activeSeconds": 0.2, "dormantSeconds": 0.2}
     run = await world.inject("connection_refused", "echo", pulse=pulse)
-    said, end = [], time.monotonic() + 1.4
-    while time.monotonic() < end:
+    outcomes = []
+    deadline = time.monotonic() + 1.4
+    while time.monotonic() < deadline:
         try:
             await echo_seconds(world)
-            said.append("taken")
+            outcomes.append("taken")
         except ConnectionError:
-            said.append("refused")
+            outcomes.append("refused")
         await asyncio.sleep(0.02)
-    changes = sum(a != b for a, b in itertools.pairwise(said))
-    assert changes >= 3, said
+    changes = sum(a != b for a, b in itertools.pairwise(outcomes))
+    assert changes >= 3, outcomes
     await world.process.revert(run)
     await echo_seconds(world)
 

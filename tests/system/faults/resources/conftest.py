@@ -1,4 +1,4 @@
-"""Fixtures of loads: who makes them, and that nothing of them is left."""
+"""Fixtures for the tests of stressors."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from tests.support.host.stressor_processes import StressorFaultFactory, stressor
 
 @pytest.fixture
 async def make(tmp_path: Path) -> AsyncIterator[StressorFaultFactory]:
-    """Makes faults whose data directory is a temporary one; ends whatever they have left running."""
-    made: list[FaultDriver] = []
+    """A factory of faults with a temporary data directory. Teardown reverts them and checks that no process is left."""
+    faults: list[FaultDriver] = []
 
-    def one(name: str, **parameters: object) -> FaultDriver:
-        made.append(FaultDriver(name, parameters, tmp_path))
-        return made[-1]
+    def make_fault(name: str, **parameters: object) -> FaultDriver:
+        faults.append(FaultDriver(name, parameters, tmp_path))
+        return faults[-1]
 
-    yield one
-    for each in made:
-        await each.revert()
-    assert not [pid for each in made for pid in stressor_pids(each)]
+    yield make_fault
+    for fault in faults:
+        await fault.revert()
+    assert not [pid for fault in faults for pid in stressor_pids(fault)]
 
 
 @pytest.fixture(params=["ours", "stress-ng"])
 def by(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, require: Callable[[bool, str], None]) -> str:
-    """Who makes the load: our own processes, or stress-ng."""
-    found = psutil.Popen(["sh", "-c", "command -v stress-ng"], stdout=subprocess.PIPE)
-    place = found.communicate()[0].decode().strip()
+    """The implementation of the stressor: the built-in workers or stress-ng."""
+    lookup = psutil.Popen(["sh", "-c", "command -v stress-ng"], stdout=subprocess.PIPE)
+    stress_ng_path = lookup.communicate()[0].decode().strip()
     if request.param == "ours":
         monkeypatch.setenv("PATH", "/nonexistent")
     else:
-        require(bool(place), "stress-ng (install the package stress-ng)")
+        require(bool(stress_ng_path), "stress-ng (install the package stress-ng)")
     return str(request.param)

@@ -1,4 +1,4 @@
-"""File descriptors of a process and of the host that are short, seen by those who open files."""
+"""Tests of exhausting the file descriptors of a process or the host, as seen by processes that open files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.host.fault_driver import INJECTION_KEY
 from tests.support.host.stressor_processes import StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until
 
-OPENER = """
+OPENER_SCRIPT = """
 import sys
 for line in sys.stdin:
     try:
@@ -32,17 +32,17 @@ for line in sys.stdin:
 
 
 class Opener:
-    """A process that opens a file when it is asked to, and says what came of it."""
+    """A process that opens a file on request and reports the result."""
 
     def __init__(self, folder: Path) -> None:
         self.script = folder / "opener.py"
-        self.script.write_text(OPENER)
+        self.script.write_text(OPENER_SCRIPT)
         self.process = subprocess.Popen(
             [sys.executable, str(self.script)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
-        assert self.ask() == "open"
+        assert self.try_open() == "open"
 
-    def ask(self) -> str:
+    def try_open(self) -> str:
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.write("\n")
@@ -56,10 +56,10 @@ class Opener:
 
 @pytest.fixture
 def opener(tmp_path: Path) -> Iterator[Opener]:
-    """One such process."""
-    made = Opener(tmp_path)
-    yield made
-    made.close()
+    """A running `Opener`."""
+    process = Opener(tmp_path)
+    yield process
+    process.close()
 
 
 async def test_a_process_can_open_no_more_files(make: StressorFaultFactory, opener: Opener) -> None:
@@ -68,23 +68,23 @@ async def test_a_process_can_open_no_more_files(make: StressorFaultFactory, open
     fault = make("file_descriptors", commandLine=f"*{opener.script}")
     assert fault.resolve() == (f"process:{pid}",)
     await fault.inject()
-    assert opener.ask() == str(errno.EMFILE)
+    assert opener.try_open() == str(errno.EMFILE)
     assert await fault.seen() == [f"process:{pid}"]
     assert await fault.revert() == {"limited": 1, "touched": 1}
-    assert opener.ask() == "open"
+    assert opener.try_open() == "open"
     await fault.again()
-    assert opener.ask() == str(errno.EMFILE)
+    assert opener.try_open() == str(errno.EMFILE)
     assert fault.reap() == {"limited": 1, "touched": 1}
     assert read_proc_file(pid, "limits") == before
     opener.close()
     assert fault.reap() == {"touched": 0}
 
 
-async def test_a_limit_that_nobody_comes_to_touches_nothing(make: StressorFaultFactory, opener: Opener) -> None:
+async def test_a_limit_that_is_never_reached_touches_nothing(make: StressorFaultFactory, opener: Opener) -> None:
     fault = make("file_descriptors", commandLine=f"*{opener.script}", leave=100)
     fault.resolve()
     await fault.inject()
-    assert opener.ask() == "open"
+    assert opener.try_open() == "open"
     assert await fault.revert() == {"limited": 1, "touched": 0}
     await fault.again()
     assert fault.reap() == {"limited": 1, "touched": 0}
@@ -92,10 +92,10 @@ async def test_a_limit_that_nobody_comes_to_touches_nothing(make: StressorFaultF
 
 @pytest.fixture
 def sleepers() -> Iterator[list[subprocess.Popen[bytes]]]:
-    """Many processes that do nothing."""
-    made = [subprocess.Popen(["sleep", f"600.{os.getpid()}"]) for _ in range(60)]
-    yield made
-    for process in made:
+    """Many idle processes."""
+    processes = [subprocess.Popen(["sleep", f"600.{os.getpid()}"]) for _ in range(60)]
+    yield processes
+    for process in processes:
         process.kill()
         process.wait()
 
@@ -104,10 +104,10 @@ def sleepers() -> Iterator[list[subprocess.Popen[bytes]]]:
 async def test_many_processes_get_their_limits_back_together(
     make: StressorFaultFactory, sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch, by: str
 ) -> None:
-    """Whether their children have a lowered limit, too, takes a look at all processes: not one for each of them."""
-    looks = []
-    look = procfs._scan_process_tree
-    monkeypatch.setattr(procfs, "_shared_process_tree", SharedScan(lambda: looks.append(0) or look()))
+    """Finding children that inherited the lowered limit takes a process scan, which the reverts must share."""
+    scans = []
+    scan = procfs._scan_process_tree
+    monkeypatch.setattr(procfs, "_shared_process_tree", SharedScan(lambda: scans.append(0) or scan()))
     fault = make("file_descriptors", commandLine=f"sleep 600.{os.getpid()}")
     before = [read_proc_file(process.pid, "limits") for process in sleepers]
     await fault.inject()
@@ -117,10 +117,10 @@ async def test_many_processes_get_their_limits_back_together(
     else:
         fault.reap()
     assert [read_proc_file(process.pid, "limits") for process in sleepers] == before
-    assert 0 < len(looks) < len(sleepers)
+    assert 0 < len(scans) < len(sleepers)
 
 
-FORKER = """
+FORKER_SCRIPT = """
 import os, signal, sys
 for line in sys.stdin:
     pid = os.fork()
@@ -133,11 +133,11 @@ for line in sys.stdin:
 
 
 class Forker:
-    """A process that starts another when it is asked to: in a session of its own if its parent stays `alive`."""
+    """A process that forks on request. The child gets its own session if its parent is to stay `alive`."""
 
     def __init__(self, folder: Path) -> None:
         self.script = folder / "forker.py"
-        self.script.write_text(FORKER)
+        self.script.write_text(FORKER_SCRIPT)
         self.children: list[int] = []
         command = [sys.executable, str(self.script)]
         self.process = subprocess.Popen(
@@ -165,15 +165,15 @@ class Forker:
 
 @pytest.fixture
 def forker(tmp_path: Path) -> Iterator[Forker]:
-    """One such process."""
-    made = Forker(tmp_path)
-    yield made
-    made.close()
+    """A running `Forker`."""
+    process = Forker(tmp_path)
+    yield process
+    process.close()
 
 
 @pytest.mark.parametrize("parent", ["alive", "gone"])
 @pytest.mark.parametrize("undone_by", ["main", "reaper"])
-async def test_what_starts_meanwhile_gets_its_files_back(
+async def test_a_child_started_during_the_fault_gets_its_limit_back(
     make: StressorFaultFactory, forker: Forker, parent: str, undone_by: str
 ) -> None:
     older = forker.fork(parent)
@@ -187,14 +187,17 @@ async def test_what_starts_meanwhile_gets_its_files_back(
     _, hard = resource.prlimit(older, resource.RLIMIT_NOFILE, (20, resource.prlimit(older, resource.RLIMIT_NOFILE)[1]))
     if parent == "gone":
         forker.end()
-    await fault.revert() if undone_by == "main" else fault.reap()
+    if undone_by == "main":
+        await fault.revert()
+    else:
+        fault.reap()
     assert read_proc_file(child, "limits") == before
-    assert resource.prlimit(older, resource.RLIMIT_NOFILE) == (20, hard)  # that was its own choice
+    assert resource.prlimit(older, resource.RLIMIT_NOFILE) == (20, hard)  # The fault did not set this limit.
 
 
 async def test_descriptors_of_the_host_are_held(make: StressorFaultFactory) -> None:
     fault = make("file_descriptors", count=500)
     assert fault.resolve() == ("descriptors",)
     await fault.inject()
-    await until(lambda: any(each.num_fds() >= 500 for each in stressor_process_tree(fault)))
+    await until(lambda: any(process.num_fds() >= 500 for process in stressor_process_tree(fault)))
     assert await fault.revert() == {"asked": 500, "reached": 500, "touched": 500}

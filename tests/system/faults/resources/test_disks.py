@@ -1,4 +1,4 @@
-"""Disks that are filled, busy and throttled, measured from outside; and as before afterwards."""
+"""Tests of filling, loading and throttling disks, measured from outside, and of restoring them afterwards."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ from tests.support.waiting import until
 # ---- disks
 
 
-async def test_a_disk_is_filled_down_to_what_stays_free(small_disk: Path, make: StressorFaultFactory) -> None:
-    before, names = free_bytes(small_disk), sorted(os.listdir(small_disk))
+async def test_a_disk_is_filled_up_to_its_reserve(small_disk: Path, make: StressorFaultFactory) -> None:
+    before = free_bytes(small_disk)
+    names = sorted(os.listdir(small_disk))
     fault = make("disk_fill", path=str(small_disk), percent=100, leaveFreeBytes=20 * MEBIBYTE)
     assert fault.resolve() == (f"path:{small_disk}",)
     await fault.inject()
@@ -81,12 +82,14 @@ async def test_a_disk_is_kept_busy(make: StressorFaultFactory, by: str, tmp_path
     await fault.inject()
 
     def written() -> int:
-        return sum(each.io_counters().write_bytes for each in stressor_process_tree(fault) if each.is_running())
+        return sum(
+            process.io_counters().write_bytes for process in stressor_process_tree(fault) if process.is_running()
+        )
 
     await until(lambda: written() > 20 * MEBIBYTE)
-    seen = written()
+    measured = written()
     effect = await fault.revert()
-    assert effect["written_bytes"] > seen * 0.7
+    assert effect["written_bytes"] > measured * 0.7
     assert effect["touched"] >= effect["written_bytes"]
     assert not list(folder.iterdir())
 
@@ -98,7 +101,7 @@ async def test_writes_are_throttled(
     make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
 ) -> None:
     group, process = writer
-    quick = process.seconds()
+    normal_seconds = process.seconds()
     before = (group / "io.max").read_text()
     fault = make(
         "disk_throttle", commandLine=f"*{group} {small_disk}/theirs", path=str(small_disk), writeBytesPerSecond=MEBIBYTE
@@ -107,31 +110,31 @@ async def test_writes_are_throttled(
     assert target.startswith(f"io:/{group.name} ")
     await fault.inject()
     assert "wbps=1048576" in (group / "io.max").read_text()
-    slow = process.seconds()
-    assert slow > max(2.0, quick * 2)
+    throttled_seconds = process.seconds()
+    assert throttled_seconds > max(2.0, normal_seconds * 2)
     assert await fault.seen() == [target]
     effect = await fault.revert()
     assert effect["written_bytes"] >= 3 * MEBIBYTE
     assert effect["touched"] > 0
     assert (group / "io.max").read_text() == before
-    process.seconds()  # the end of what was throttled before
-    assert process.seconds() < slow / 2
+    process.seconds()  # Finish the write that was throttled.
+    assert process.seconds() < throttled_seconds / 2
     await fault.again()
     assert fault.reap()["read_bytes"] == 0
     assert (group / "io.max").read_text() == before
 
 
-async def test_no_throttle_where_the_peer_is(
+async def test_the_peers_own_cgroup_is_not_throttled(
     make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
 ) -> None:
     group, process = writer
-    wanted = {"path": str(small_disk), "writeBytesPerSecond": MEBIBYTE}
+    parameters = {"path": str(small_disk), "writeBytesPerSecond": MEBIBYTE}
     (group / "cgroup.procs").write_text(str(os.getpid()))
     try:
         with pytest.raises(Refused, match="this peer itself is in the control group"):
-            make("disk_throttle", commandLine=f"*{group} {small_disk}/theirs", **wanted).resolve()
+            make("disk_throttle", commandLine=f"*{group} {small_disk}/theirs", **parameters).resolve()
     finally:
         (group.parent / "cgroup.procs").write_text(str(os.getpid()))
     with pytest.raises(Refused, match="in-memory or network file system"):
-        make("disk_throttle", commandLine=f"*{group}*", **{**wanted, "path": "/proc"}).resolve()
+        make("disk_throttle", commandLine=f"*{group}*", **{**parameters, "path": "/proc"}).resolve()
     assert process.process.poll() is None

@@ -1,0 +1,47 @@
+"""Tests that a process restarted during a fault gets the fault again if the experiment asks for that."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.host.target_processes import TargetProcesses, process_state
+from tests.support.processes.cluster_driver import Cluster, injection_counts, orchestration, wait_until
+
+
+@pytest.mark.parametrize("retarget", ["replacements", "never"])
+def test_a_restarted_process_is_paused_again(tmp_path: Path, retarget: str) -> None:
+    processes = TargetProcesses(tmp_path)
+    cluster = Cluster(tmp_path)
+    try:
+        peer = cluster.start(1)["node-1"]
+        first = processes.start("first")
+        pause = {"name": "pause", "scenario": "process_pause", "durationSeconds": 300}
+        pause["parameters"] = {"commandLine": processes.pattern}
+        task = cluster.submit(orchestration("parallel", [pause], retarget=retarget))
+        wait_until(
+            lambda: process_state(first) == "T" and injection_counts(cluster), 20, "the peer has paused the process"
+        )
+        first.kill()
+        first.wait()
+        second = processes.begin("second")
+        if retarget == "never":
+            assert second.stdout is not None
+            assert second.stdout.readline() == b"up\n"
+            peer.post(f"/api/v1/tasks/{task}/cancel", {})
+            cluster.wait_task(task, 20)
+            assert process_state(second) == "S"
+            return
+        wait_until(
+            lambda: process_state(second) == "T" and len(injection_counts(cluster)) == 2,
+            20,
+            "the next process is paused too",
+        )
+        peer.post(f"/api/v1/tasks/{task}/cancel", {})
+        view = cluster.wait_task(task, 20)
+        assert process_state(second) == "S"
+        assert view["steps"][0]["effects"][0]["touched"] == 2
+    finally:
+        cluster.end()
+        processes.close()

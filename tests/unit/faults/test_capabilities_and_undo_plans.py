@@ -1,0 +1,193 @@
+"""Tests of the faults' requirements on the host, and of the execution of undo plans."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+
+import pytest
+
+from raftchaos.clock import SystemClock
+from raftchaos.core.stats.counters import Meter
+from raftchaos.errors import NotFound, RevertFailed, UsageError
+from raftchaos.faults import build_fault
+from raftchaos.faults.base import Host
+from raftchaos.faults.journal import plan as journal_plan
+from raftchaos.faults.journal.plan import UndoPass
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
+from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.faults.executor_driver import undo_open_records
+
+
+class NoReaper:
+    running = False
+    lease_end = 0.0
+
+
+def host(folder: Path) -> Host:
+    return Host(proxy=FakeDataPlane(SystemClock()), data_dir=folder, meter=Meter())
+
+
+def test_every_requirement_in_the_catalog_is_explained() -> None:
+    assert {requirement for fault in FAULTS.values() for requirement in fault.needs} <= set(REQUIREMENTS)
+    assert all(requirement.meaning and requirement.remedy for requirement in REQUIREMENTS.values())
+
+
+def test_every_requirement_check_returns_none_or_one_line() -> None:
+    for name in REQUIREMENTS:
+        problem = capabilities.check_requirement(name)
+        assert problem is None or (problem and "\n" not in problem)
+
+
+def test_a_missing_requirement_is_reported_with_its_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(REQUIREMENTS, "gold", Requirement("gold", "gold", "dig", lambda: "there is no gold here"))
+    assert capabilities.unsupported_reason(["proxy", "gold"]) == "there is no gold here (dig)"
+
+
+async def test_a_fault_that_the_host_does_not_support_is_not_offered(tmp_path: Path) -> None:
+    faults = {name: build_fault(host(tmp_path), name) for name in ("latency", "http_error")}
+    faults["latency"].unsupported_reason = lambda: "no proxy was ever built for it"  # type: ignore[method-assign]
+    executor = FaultExecutor(
+        host(tmp_path), node="a", clock=SystemClock(), reaper=NoReaper(), proxies=tuple, faults=faults
+    )
+    assert executor.types == ("http_error",)
+    assert executor.unsupported["latency"].startswith("no proxy was ever built for it; ")
+    with pytest.raises(NotFound, match="no proxy was ever built"):
+        await executor.resolve(ResolvedStep("s", "latency", (ResolvedFault("latency", {}),), 1.0))
+    executor.close()
+
+
+def test_every_fault_agrees_with_its_catalog_entry(tmp_path: Path) -> None:
+    faults = {name: build_fault(host(tmp_path), name) for name in FAULTS}
+    for name, fault in faults.items():
+        entry = FAULTS[name]
+        assert (fault.type, fault.kind, fault.revert_seconds) == (entry.type, entry.kind, entry.revert_seconds)
+
+
+def test_parameters_of_another_release_are_refused_with_an_explanation(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="found 0 in workers of the fault cpu_load, expected a number of at least 1"):
+        build_fault(host(tmp_path), "cpu_load").decode({"workers": 0})
+
+
+# ---- undo steps
+
+UNDONE: list[str] = []
+
+
+def undo_step(step: dict[str, object]) -> dict[str, int]:
+    UNDONE.append(str(step["what"]))
+    return {"touched": 1}
+
+
+def broken_step(step: dict[str, object]) -> dict[str, int]:
+    raise ZeroDivisionError("a defect")
+
+
+def test_steps_are_dispatched_by_name_and_a_broken_one_stops_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:undo_step")
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.broken", f"{__name__}:broken_step")
+    plan = (
+        {"do": "test.gone", "what": "a"},
+        {"do": "test.broken", "fault": 1, "use": 1},
+        {"do": "test.none", "fault": 1, "use": 1},
+    )
+    with UndoPass() as undo_pass:
+        effects, problem = undo_pass.undo(UndoRecord("r", 0, "continuous", plan))
+    assert UNDONE == ["a"]
+    assert effects == ({"touched": 1}, {"touched": 0})
+    assert "ZeroDivisionError: a defect" in problem
+    assert "does not know the undo step 'test.none'" in problem
+
+
+def undo_batch(steps: list[dict[str, object]]) -> list[dict[str, int] | RevertFailed]:
+    UNDONE.append("+".join(str(step["what"]) for step in steps))
+    return [RevertFailed("it stays") if step["what"] == "stays" else {"touched": 1} for step in steps]
+
+
+def test_batchable_steps_are_undone_together_and_each_record_has_its_own_outcome(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:undo_step")
+    monkeypatch.setitem(journal_plan._BATCH_HANDLERS, "test.many", f"{__name__}:undo_batch")
+    UNDONE.clear()
+    batchable = [{"do": "test.many", "what": label} for label in ("a", "stays", "twice")]
+    single = {"do": "test.gone", "what": "between"}
+    plans = {
+        "a": [batchable[0]],
+        "stays": [batchable[1], single],
+        "twice": [batchable[2], single, batchable[2]],
+        "other": [single],
+    }
+    with UndoPass() as undo_pass:
+        outcomes = undo_pass.undo_all([UndoRecord(run, 0, "continuous", tuple(plan)) for run, plan in plans.items()])
+        outcome_by_run = {record.run: (effects[0]["touched"], problem) for record, effects, problem in outcomes}
+    assert outcome_by_run == {"a": (1, ""), "stays": (1, "it stays"), "twice": (3, ""), "other": (1, "")}
+    assert UNDONE == ["a+stays+twice", "between", "between", "twice", "between"]
+
+
+def test_a_failing_batch_does_not_block_other_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "test.gone", f"{__name__}:undo_step")
+    monkeypatch.setitem(journal_plan._BATCH_HANDLERS, "test.many", f"{__name__}:broken_step")
+    plan = ({"do": "test.gone", "what": "a"}, {"do": "test.many", "fault": 1, "use": 1})
+    with UndoPass() as undo_pass:
+        effects, problem = undo_pass.undo(UndoRecord("r", 0, "continuous", plan))
+    assert effects == ({"touched": 1}, {"touched": 0})
+    assert "ZeroDivisionError: a defect" in problem
+
+
+def test_plugins_are_reverted_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = ("plugins.revert", "resources.end", "resources.restore_io", "network.queue", "processes.resume")
+    for name in names:
+        monkeypatch.setitem(journal_plan._STEP_HANDLERS, name, f"{__name__}:undo_step")
+    UNDONE.clear()
+    journal = UndoJournal(tmp_path)
+    with journal.lock(1.0):
+        journal.record_open(
+            "mixed", "continuous", [{"do": names[1], "what": "mixed"}, {"do": names[0], "what": "last"}]
+        )
+        for name in names:
+            journal.record_open(name, "continuous", [{"do": name, "what": name}])
+        assert undo_open_records(journal) == {}
+    journal.close()
+    assert [*reversed(names[1:]), "last", "mixed", names[0]] == UNDONE
+
+
+BARRIER = threading.Barrier(3)
+
+
+def slow_step(step: dict[str, object]) -> dict[str, int]:
+    BARRIER.wait(30)
+    return {"touched": 1}
+
+
+def test_slow_steps_of_a_run_are_reverted_concurrently(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In sequence they would outlast the lease, because each may take more than a second."""
+    monkeypatch.setitem(journal_plan._STEP_HANDLERS, "plugins.revert", f"{__name__}:slow_step")
+    plan = tuple({"do": "plugins.revert", "fault": number, "use": number} for number in range(3))
+    with UndoPass() as undo_pass:
+        assert undo_pass.undo(UndoRecord("r", 0, "continuous", plan)) == (({"touched": 1},) * 3, "")
+
+
+def test_every_undo_step_handler_exists() -> None:
+    with UndoPass() as undo_pass:
+        assert all(
+            callable(undo_pass._handler_for(name))
+            for name in (*journal_plan._STEP_HANDLERS, *journal_plan._BATCH_HANDLERS)
+        )
+
+
+@pytest.mark.parametrize(
+    ("folder", "is_found"), [("", True), ("x86_64-linux-gnu", True), ("python3/dist-packages", False)]
+)
+def test_libfaketime_is_searched_only_where_packages_install_it(folder: str, is_found: bool, tmp_path: Path) -> None:
+    """The search blocks the main process's loop, and scanning all libraries of a busy host outlasted a lease."""
+    library = tmp_path / folder / "faketime" / "libfaketime.so.1"
+    library.parent.mkdir(parents=True)
+    library.touch()
+    assert capabilities.faketime_library([str(tmp_path)]) == (str(library) if is_found else None)

@@ -1,0 +1,87 @@
+"""Tests of the inventory, which compares the active faults with the undo journal and marks every difference."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from raftchaos.errors import ProxyUnavailable
+from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.runtime.drift import take_inventory
+from raftchaos.faults.runtime.injection import Injection
+from raftchaos.model.api.faults import ObservedFault
+from raftchaos.model.faults.base import Parameters
+
+RUN = "t/1/0/a/1"
+
+
+class ObservableFault:
+    """A fake fault whose `observe` returns a given value, raises it, or hangs."""
+
+    def __init__(self, type_: str, observed: Any) -> None:
+        self.type = type_
+        self._observed = observed
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        if isinstance(self._observed, Exception):
+            raise self._observed
+        if self._observed == "hangs":
+            await asyncio.Event().wait()
+        return self._observed  # type: ignore[no-any-return]
+
+    async def effects(self, key: str, target: str) -> dict[str, int]:
+        return {"touched": 5}
+
+
+def record(run: str = RUN) -> UndoRecord:
+    return UndoRecord(run, 0, "continuous", ())
+
+
+async def inventory_rows(
+    observed: Any, *, active: bool = True, targets: tuple[str, ...] = ("p:a",), run: str = RUN
+) -> list[Any]:
+    fault: Any = ObservableFault("slow", observed)
+    injections = {
+        RUN: [Injection(0, fault, target, Parameters(), f"{RUN}#0", 1, maybe_active=active) for target in targets]
+    }
+    inventory = await take_inventory({"slow": fault}, injections, [record(run)])
+    return [(entry.run, entry.fault, entry.target, entry.journal, entry.mark) for entry in inventory]
+
+
+async def test_a_fault_that_matches_the_journal_has_no_mark() -> None:
+    assert await inventory_rows([(f"{RUN}#0", "p:a")]) == [(RUN, "slow", "p:a", True, "")]
+
+
+async def test_differences_are_marked() -> None:
+    assert await inventory_rows([]) == [(RUN, "slow", "p:a", True, ObservedFault.MISSING)]
+    assert await inventory_rows([], active=False) == [(RUN, "slow", "p:a", True, ObservedFault.DORMANT)]
+    assert await inventory_rows([(f"{RUN}#0", "p:a")], active=False) == [
+        (RUN, "slow", "p:a", True, ObservedFault.LEFT_OVER)
+    ]
+    assert await inventory_rows([("stranger", "p:x")], active=False) == [
+        ("stranger", "slow", "p:x", False, ObservedFault.LEFT_OVER),
+        (RUN, "slow", "p:a", True, ObservedFault.DORMANT),
+    ]
+
+
+async def test_each_target_is_marked_separately() -> None:
+    marks = [row[4] for row in await inventory_rows([(f"{RUN}#0", "p:b")], targets=("p:a", "p:b"))]
+    assert marks == [ObservedFault.MISSING, ""]
+
+
+async def test_a_fault_that_cannot_be_observed_is_marked_unreadable() -> None:
+    for observed in (None, ProxyUnavailable("it does not answer"), "hangs"):
+        assert [row[4] for row in await inventory_rows(observed)] == [ObservedFault.UNREADABLE]
+
+
+async def test_leftovers_of_an_earlier_start_are_matched_by_their_run() -> None:
+    old = "old/1/0/a/1"
+    assert await inventory_rows([(f"{old}#0", "p:a")], run=old) == [(old, "slow", "p:a", True, "")]
+    assert await inventory_rows([], run=old) == [(old, "?", "", True, ObservedFault.MISSING)]
+
+
+async def test_the_effect_includes_past_and_current_counts() -> None:
+    fault: Any = ObservableFault("slow", [(f"{RUN}#0", "p:a")])
+    injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True, past_effect={"touched": 2})
+    (entry,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
+    assert entry.effect == {"touched": 7}
