@@ -33,7 +33,7 @@ LEASES = "unit/core/test_leases_node.py unit/core/test_leases_leader.py"
 SCHEDULES = f"{LEASES} unit/core/test_leases_random.py"
 PEERS = "unit/agent"
 FAULTS = "unit/faults/test_executor.py"
-BOUNDS = "unit/faults/test_own_groups.py"
+BOUNDS = "unit/faults/test_cgroups.py"
 CORRECTIONS = "unit/consensus/test_corrections.py"
 ELECTIONS = "unit/consensus/test_elections.py"
 FLOW_CONTROL = "unit/consensus/test_flow_control.py"
@@ -200,21 +200,21 @@ MUTANTS = (
         "deleted rules do not block the renewal of others",
         "faults.network.nftables:renew",
         "items",
-        "system/faults/network/test_many.py",
+        "system/faults/network/test_many_faults.py",
         "break",
     ),
     Mutant(
         "a table with new rules is not deleted",
         "faults.network.nftables:delete",
         "transact",
-        "system/faults/network/test_many.py",
+        "system/faults/network/test_many_faults.py",
         "errors = netlink.transact(groups) if groups else {}",
     ),
     Mutant(
         "a renewal does not wait for the journal lock",
         "faults.runtime.executor:FaultExecutor._renew",
         "renew",
-        "unit/faults/test_rhythm.py",
+        "unit/faults/test_pulse.py",
         "async with self._journal.locked(): await fault.renew(lease_end)",
     ),
     Mutant(
@@ -253,7 +253,7 @@ MUTANTS = (
         "reverted runs are marked before the next record",
         "faults.journal.async_store:AsyncUndoJournal.record_open.write",
         "mark_all_done",
-        "unit/faults/test_main_journal.py",
+        "unit/faults/test_async_undo_journal.py",
         "pass",
     ),
     Mutant(
@@ -480,21 +480,21 @@ MUTANTS = (
         "no code is imported from the current directory",
         "subprocesses.spawn:python_command",
         "executable",
-        "unit/subprocesses/test_starting.py",
+        "unit/subprocesses/test_spawn.py",
         "return [sys.executable, *isolation_flags, *arguments]",
     ),
     Mutant(
         "programs that others can replace are not run",
         "subprocesses.spawn:is_replaceable_by_others",
         "trusted_uids is_shared",
-        "unit/subprocesses/test_starting.py",
+        "unit/subprocesses/test_spawn.py",
         "link_count > _MAX_SYMLINKS",
     ),
     Mutant(
         "stressor tokens are unique to a peer",
         "faults.stress.process_tree:make_token",
         "owner",
-        "unit/faults/test_limits_of_loads.py",
+        "unit/faults/test_stressor_helpers.py",
         'return hashlib.sha256(f"{key}@{target}".encode()).hexdigest()[:24]',
     ),
     # ---- which peer a command reaches
@@ -825,7 +825,7 @@ MUTANTS = (
         "an undo record in Kubernetes can only revert a fault",
         "faults.kubernetes.remote_journal:parse_undo_step",
         "changed",
-        "unit/faults/test_notes_of_undo.py",
+        "unit/faults/test_remote_journal.py",
         "True",
     ),
     Mutant(

@@ -18,16 +18,16 @@ FAULTS: Final = "tests/system/faults"
 CHECKS: Final = (
     *(f"{FAULTS}/network/test_queues.py::test_netem[{name}]" for name in NetemChecks.NAMES),
     f"{FAULTS}/resources/test_disks.py::test_writes_are_throttled",
-    f"{FAULTS}/resources/test_disks.py::test_no_throttle_where_the_peer_is",
-    f"{FAULTS}/resources/test_loads.py::test_a_load_has_a_control_group_of_its_own[cpu_load]",
-    f"{FAULTS}/resources/test_loads.py::test_a_load_has_a_control_group_of_its_own[memory_pressure]",
+    f"{FAULTS}/resources/test_disks.py::test_the_peers_own_cgroup_is_not_throttled",
+    f"{FAULTS}/resources/test_stressors.py::test_a_stressor_has_its_own_cgroup[cpu_load]",
+    f"{FAULTS}/resources/test_stressors.py::test_a_stressor_has_its_own_cgroup[memory_pressure]",
     f"{FAULTS}/processes/test_restart.py::test_a_unit_is_restarted",
     *(
-        f"{FAULTS}/test_kernel_endings.py::test_whatever_is_killed_the_host_is_as_before[{harm.__name__}]"
+        f"{FAULTS}/test_kernel_cleanup.py::test_whatever_is_killed_the_host_is_as_before[{harm.__name__}]"
         for harm in PEER_FAILURES
     ),
-    f"{FAULTS}/test_kernel_endings.py::test_they_stay_on_without_proxy_and_reaper_and_end_with_their_steps",
-    f"{FAULTS}/test_service.py::test_the_unit_starts_and_takes_back_what_a_killed_peer_leaves",
+    f"{FAULTS}/test_kernel_cleanup.py::test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps",
+    f"{FAULTS}/test_systemd_unit.py::test_the_unit_starts_and_reverts_what_a_killed_peer_leaves",
 )
 
 
