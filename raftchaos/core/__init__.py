@@ -6,10 +6,11 @@ deterministic, replicas stay identical, a new leader continues where the old one
 
 - `fsm` defines the commands, the state and its snapshots, and the state machine that Raft drives.
 - `apply` has the handler of each command.
-- `planning` admits experiments, enforces the blast radius, and decides what each task does next.
-- `evaluation` decides from probe samples whether a service kept its steady state, and gives the verdict.
-- `explore` searches for weak spots.
-- `leases` ensures that a node's faults are reverted before the cluster declares it failed.
+- `planning` accepts an experiment as a *task*, limits how many targets have faults at once, and decides what each task
+  does next.
+- `evaluation` decides from the results of repeated health checks whether a service stayed healthy.
+- `explore` searches for minimal sets of faults that break a service.
+- `leases` ensures that a node's faults are reverted before the cluster declares the node failed.
 - `stats` has the histograms and counters in which traffic is measured.
 - `ports` defines the interfaces through which the other components of a peer use one another.
 

@@ -1,10 +1,11 @@
 """Handlers for the commands about tokens, certificate authorities (CAs) and node certificates.
 
-An *API token* authenticates a caller, and a *join token* lets a new peer join the cluster. An *incarnation* is one
-start of a peer.
+An *API token* authenticates a caller of the API, and a *join token* lets a new peer join the cluster. An *incarnation*
+is one start of a peer. A *task* is an accepted experiment.
 
-A CA is rotated in three commands: `TrustAuthority` adds the new CA, `SignWith` makes it the signer once every node
-trusts it, and `DropAuthority` removes the old CA once every node has a new certificate.
+The *signer* is the CA that signs new certificates. A CA is rotated in three commands. `TrustAuthority` adds the new CA.
+`SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node has
+a new certificate.
 """
 
 from __future__ import annotations
@@ -130,15 +131,15 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
 def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken) -> CommandResult:
     """Validate the join token that a peer has presented, and record its use. Expiry uses the log entry's time."""
     token = transaction.access.join_tokens.get(command.id)
-    hint = "make a new one with `raftchaos token create --join`"
+    hint = "create a new join token with `raftchaos token create --join`"
     if token is None:
         return results.refuse(results.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=hint)
     if transaction.context.wall_ms >= token.expires_ms:
         return results.refuse(results.UNAUTHENTICATED, "the join token has expired", hint=hint)
-    if token.is_single_use and (token.used_by, token.used_by_directory) not in (
-        ("", ""),
-        (command.name, command.directory),
-    ):
+    previous_user = (token.used_by, token.used_by_directory)
+    is_unused = previous_user == ("", "")
+    is_same_peer = previous_user == (command.name, command.directory)
+    if token.is_single_use and not is_unused and not is_same_peer:
         return results.refuse(
             results.UNAUTHENTICATED,
             f"the join token was valid for one peer, and {token.used_by} has used it",
@@ -154,7 +155,7 @@ def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken)
 
 
 def trust_authority(transaction: Transaction, command: commands.TrustAuthority) -> CommandResult:
-    """Trust an additional CA. If `command.only` is set, as in a new cluster, it replaces all other CAs."""
+    """Trust an additional CA. If `command.replaces_all` is set, as in a new cluster, the CA replaces all others."""
     if len(command.fingerprint) != _FINGERPRINT_LENGTH or not _HEXADECIMAL.issuperset(command.fingerprint):
         return results.refuse(results.USAGE, "invalid CA fingerprint")
     if not 0 < len(command.certificate) <= limits.MAX_PEM_LENGTH or not command.certificate.isascii():
@@ -173,7 +174,9 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
         return results.ok(existing=False)
     if command.fingerprint in access.authorities:
         return results.ok(existing=True)
-    if access.signer == list(access.authorities)[-1] and len(access.authorities) > 1:
+    newest_fingerprint = list(access.authorities)[-1]
+    old_ca_is_still_trusted = access.signer == newest_fingerprint and len(access.authorities) > 1
+    if old_ca_is_still_trusted:
         return results.refuse(results.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION_HINT)
     # If an unfinished rotation added a CA that does not sign yet, replace that CA, because its key may be lost.
     current_signer = {access.signer: access.authorities[access.signer]}
@@ -203,7 +206,10 @@ def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandRe
 
 
 def drop_authority(transaction: Transaction, command: commands.DropAuthority) -> CommandResult:
-    """Stop trusting a CA. This is refused if the CA is the signer, or if a node lacks the signer's certificate."""
+    """Stop trusting a CA.
+
+    The command is refused if the CA is the signer, or if a node has no certificate from the signer yet.
+    """
     access = transaction.access
     if command.fingerprint not in access.authorities:
         return results.ok(existing=False)
@@ -216,7 +222,9 @@ def drop_authority(transaction: Transaction, command: commands.DropAuthority) ->
     ]
     if lagging_nodes:
         return results.refuse(
-            results.REFUSED, f"{results.join_names(lagging_nodes)} has no new certificate yet", hint=_ROTATION_HINT
+            results.REFUSED,
+            f"these nodes have no new certificate yet: {results.join_names(lagging_nodes)}",
+            hint=_ROTATION_HINT,
         )
     remaining = {key: authority for key, authority in access.authorities.items() if key != command.fingerprint}
     transaction.access = replace(access, authorities=remaining)
@@ -232,9 +240,9 @@ def report_identity(transaction: Transaction, command: commands.ReportIdentity) 
             results.NOT_FOUND, f"this incarnation of {results.quoted(command.name)} is not registered"
         )
     trusted_fingerprints = set(transaction.access.authorities)
-    trusts = tuple(sorted(trusted_fingerprints.intersection(command.trusted_fingerprints)))
+    node_fingerprints = tuple(sorted(trusted_fingerprints.intersection(command.trusted_fingerprints)))
     issuer = command.issuer if command.issuer in trusted_fingerprints else ""
-    identity = NodeIdentity(command.name, trusts, issuer, admitted_key(transaction, command.name))
+    identity = NodeIdentity(command.name, node_fingerprints, issuer, admitted_key(transaction, command.name))
     transaction.access = replace(
         transaction.access, identities={**transaction.access.identities, command.name: identity}
     )
@@ -248,14 +256,14 @@ def admitted_key(transaction: Transaction, name: str) -> str:
 
 
 def pin_key(transaction: Transaction, name: str, key: str) -> None:
-    """Bind a node name to a key, so that a join token cannot obtain a certificate for that name with another key."""
+    """Bind a node name to a key hash, so that no peer with another key can obtain a certificate for that name."""
     if key:
         identities = {**transaction.access.identities, name: NodeIdentity(name, (), "", key)}
         transaction.access = replace(transaction.access, identities=identities)
 
 
 def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
-    """Revoke the certificates of a removed node, starting at the current log index."""
+    """Revoke the certificates of a removed node, by recording its data directory ID with the current log index."""
     revoked = dict(transaction.access.revoked_directories)
     while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
@@ -279,16 +287,17 @@ def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str)
 
 
 def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
-    """Evict the tokens that expire first, once the table holds twice `max_valid` tokens.
+    """Evict the tokens with the earliest expiry times, once the table holds twice `max_valid` tokens.
 
-    No clock is needed: at most `max_valid` tokens are valid, so the earliest ones have expired. A clock that is
-    temporarily ahead therefore cannot cause a valid token to be deleted.
+    At most `max_valid` tokens are valid at any time, so in a table of that size the earliest ones have expired. The
+    function does not consult the clock, because a clock that is temporarily ahead would make valid tokens look expired.
     """
     while len(tokens) >= 2 * max_valid:
         del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
 
 
 def _token_problem(token_id: str, digest: bytes, seconds: float) -> str:
+    """Return why a new token is invalid, or an empty string. `seconds` is its lifetime."""
     checks: list[tuple[Any, str]] = [
         (len(token_id) == _TOKEN_ID_LENGTH and _HEXADECIMAL.issuperset(token_id), "invalid token id"),
         (len(digest) == _DIGEST_BYTES, "invalid token hash or key, expected 32 bytes"),
@@ -314,7 +323,8 @@ def is_token_valid(transaction: Transaction, token_id: str) -> bool:
 def check_caller(transaction: Transaction) -> CommandResult | None:
     """Refuse a command whose caller's token was revoked or has expired.
 
-    The check is repeated here because the peer that accepted the request may lag behind the log.
+    The peer that accepted the request has already checked the token, but its copy of the state may have been out of
+    date.
     """
     caller = transaction.context.caller
     if caller is None or not caller.token or is_token_valid(transaction, caller.token):

@@ -84,15 +84,17 @@ class ApplyOutcome(NamedTuple):
 def apply(state: ClusterState, command: Command, context: EntryContext) -> ApplyOutcome:
     """Apply a command to a state.
 
-    A refused command changes nothing. The exception is `StartRun`, which records what the run is waiting for, or skips
-    the run if its node has no target for it.
+    A refused command changes nothing, except for `StartRun`, with which a node requests a *run* (one step of an
+    experiment on one node). A refused `StartRun` records what the run is waiting for, or skips the run if the node has
+    nothing that the step's faults could target.
     """
     current_term = max(state.term, context.term)
     if isinstance(command, commands.LeaderCommand) and command.term < current_term:
         message = f"the command is from term {command.term}, but the current term is {current_term}"
         return ApplyOutcome(state, results.refuse(results.STALE_TERM, message), ())
     transaction = Transaction(state, context)
-    # Peers obey a halt before it reaches the log, so it is logged even if the caller's token has since expired.
+    # A halt (an emergency stop) takes effect on the peers before it reaches the log. The log must therefore record the
+    # halt even if the caller's token has expired in the meantime.
     refusal = access.check_caller(transaction) if not isinstance(command, commands.Halt) else None
     if refusal is not None:
         return ApplyOutcome(state, refusal, ())

@@ -1,9 +1,8 @@
 """Handlers for the commands that record the findings of an exploration and end it.
 
-An *exploration* is a task that searches for *weak spots*: minimal sets of faults that break a service. Its state is
-stored in `Task.searched`, whose field `over` holds the reason why it ended. In the findings, `turn` is the active
-*global fault*, which affects all requests; `cells` are the results of the fault sets; and `strains` are the faults that
-amplify load.
+An *exploration* is a task that searches for *weak spots*: minimal sets of faults that break a service. The faults that
+it may try are its *candidates*, and findings refer to them by index. A *global fault* is a candidate that affects all
+requests while it is active. A *run* is the part of the exploration that takes place on one node.
 """
 
 from __future__ import annotations
@@ -31,23 +30,25 @@ def record_findings(transaction: Transaction, command: commands.RecordFindings) 
     if task is None:
         return results.task_not_found(command.id)
     exploration = task.orchestration.explore
-    exploration_state = task.exploration_progress
+    progress = task.exploration_progress
     if exploration is None or any(index >= len(exploration.candidates) for index in _candidate_indexes(findings)):
         return results.refuse(results.REFUSED, f"the findings refer to faults that the task {task.id} does not explore")
     if (size := len(pack(findings))) > limits.MAX_FINDINGS_BYTES:
         return results.refuse(
             results.REFUSED, f"the findings take {size} bytes, but the limit is {limits.MAX_FINDINGS_BYTES}"
         )
-    known_weak_spots = {spot.faults for spot in exploration_state.findings.weak_spots}
+    known_weak_spots = {spot.faults for spot in progress.findings.weak_spots}
     for spot in findings.weak_spots:
         if spot.faults not in known_weak_spots:
             data = {"faults": [str(exploration.candidates[index]) for index in spot.faults]}
             transaction.emit(EventType.WEAK_SPOT_FOUND, {**data, "endpoints": list(spot.endpoints)}, task=task.id)
-    if findings.turn is not None:
-        exploration_state = replace(exploration_state, last_global_fault=findings.turn, global_fault_ended_ms=0)
-    elif exploration_state.findings.turn is not None and task.final_status is None and not exploration_state.end_reason:
-        exploration_state = replace(exploration_state, global_fault_ended_ms=transaction.context.wall_ms)
-    transaction.tasks.put(task.id, replace(task, exploration_progress=replace(exploration_state, findings=findings)))
+    active_global_fault = findings.turn
+    previous_global_fault = progress.findings.turn
+    if active_global_fault is not None:
+        progress = replace(progress, last_global_fault=active_global_fault, global_fault_ended_ms=0)
+    elif previous_global_fault is not None and task.final_status is None and not progress.end_reason:
+        progress = replace(progress, global_fault_ended_ms=transaction.context.wall_ms)
+    transaction.tasks.put(task.id, replace(task, exploration_progress=replace(progress, findings=findings)))
     return results.ok(task=task.id)
 
 
@@ -55,14 +56,18 @@ def _candidate_indexes(findings: Findings) -> Iterator[int]:
     """Yield the index of every candidate fault that the findings refer to."""
     for spot in findings.weak_spots:
         yield from spot.faults
-        yield from (index for arm in spot.arms for index in arm.faults)
-    yield from (index for fault_set in findings.cells for index in fault_set.faults)
-    yield from (strain.fault for strain in findings.strains)
-    yield findings.turn or 0
+        for compared_set in spot.arms:  # The fault sets that were compared to confirm the weak spot.
+            yield from compared_set.faults
+    for tested_set in findings.cells:
+        yield from tested_set.faults
+    for amplification in findings.strains:  # The faults that multiply the calls to a dependency.
+        yield amplification.fault
+    active_global_fault = findings.turn
+    yield active_global_fault or 0
 
 
 def end_search(transaction: Transaction, command: commands.EndSearch) -> CommandResult:
-    """End an exploration and revert its runs. The task continues, so that the recovery can be evaluated."""
+    """End an exploration and revert its faults. The task continues, so that the service's recovery can be evaluated."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -71,11 +76,11 @@ def end_search(transaction: Transaction, command: commands.EndSearch) -> Command
     if task.orchestration.explore is None or task.status is not TaskStatus.RUNNING or not command.reason:
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or is not an exploration")
     reason = results.clip(command.reason, limits.MAX_RUN_REASON_BYTES)
-    exploration_state = replace(
+    progress = replace(
         task.exploration_progress,
         end_reason=reason,
         absent_proxies=absent_proxies(task.orchestration.explore, transaction.runs_of(task.id)),
     )
-    transaction.tasks.put(task.id, replace(task, exploration_progress=exploration_state))
+    transaction.tasks.put(task.id, replace(task, exploration_progress=progress))
     stop_runs(transaction, task.id, command.kind, reason)
     return results.ok(task=task.id)

@@ -1,6 +1,7 @@
 """Handlers for the commands that halt the cluster and lift halts.
 
-A *halt* is an emergency stop: every fault is reverted, and no new one starts until all halts have been lifted.
+A *halt* is an emergency stop: every fault is reverted, and no new one starts until all halts have been lifted. A *task*
+is an accepted experiment.
 """
 
 from __future__ import annotations
@@ -16,11 +17,14 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.statuses import TaskStatus
 
-_MAX_LISTED_HALTS = 20  # This bounds the result, which is cached in the replicated state.
+_MAX_LISTED_HALTS = 20  # Results are cached in the replicated state, so they must stay small.
 
 
 def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
-    """Halt the cluster and wind down all tasks. Repeating an active or lifted halt's ID changes nothing."""
+    """Halt the cluster and begin to end all tasks.
+
+    The command changes nothing if a halt with the same ID is in effect or was lifted.
+    """
     if not 0 < len(command.id.encode()) <= limits.MAX_TASK_ID_LENGTH:
         return results.refuse(results.USAGE, f"invalid halt id, expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes")
     if command.id in transaction.lifted_halts:
@@ -44,13 +48,13 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
 
 
 def resume(transaction: Transaction, command: commands.Resume) -> CommandResult:
-    """Lift the named halts and keep the others. Halted tasks are not resumed."""
-    lifted = sorted({name for name in command.halts if name in transaction.halts})
-    for name in lifted:
-        transaction.halts.drop(name)
-        transaction.lifted_halts.put(name, None)
+    """Lift the halts that the command lists. Other halts stay in effect, and halted tasks are not resumed."""
+    lifted_ids = sorted({halt_id for halt_id in command.halts if halt_id in transaction.halts})
+    for halt_id in lifted_ids:
+        transaction.halts.drop(halt_id)
+        transaction.lifted_halts.put(halt_id, None)
     while len(transaction.lifted_halts) > limits.MAX_LIFTED_HALTS:
         transaction.lifted_halts.drop(next(iter(transaction.lifted_halts)))
-    if lifted:
-        transaction.emit(EventType.RESUMED, {"halts": lifted, "remaining": len(transaction.halts)})
-    return results.ok(lifted=lifted[:_MAX_LISTED_HALTS], remaining=sorted(transaction.halts)[:_MAX_LISTED_HALTS])
+    if lifted_ids:
+        transaction.emit(EventType.RESUMED, {"halts": lifted_ids, "remaining": len(transaction.halts)})
+    return results.ok(lifted=lifted_ids[:_MAX_LISTED_HALTS], remaining=sorted(transaction.halts)[:_MAX_LISTED_HALTS])

@@ -1,10 +1,12 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
 An *incarnation* is one start of a peer. Commands about a node's status name the incarnation, so that a late command
-cannot affect a peer that has restarted since. A *run* is one step of a task on one node.
+cannot affect a peer that has restarted since. A *run* is one step of an experiment on one node, and it is *live* while
+its faults may be active. A *lease* is the time until which a node may keep faults active without hearing from the
+leader.
 
-`Node.troubles` lists a node's recent incidents (restarts, failures and degraded periods), which may explain why a
-service missed its objectives. `Node.called` lists the proxies that clients have used recently.
+An *incident* is a restart, failure or degraded period of a node. Recent incidents are kept because they may explain why
+a service was unhealthy.
 """
 
 from __future__ import annotations
@@ -33,7 +35,8 @@ _SHA256_HEX_LENGTH = 64
 
 def leader_started(transaction: Transaction, command: commands.LeaderStarted) -> CommandResult:
     """Record a leader and its term."""
-    if (command.term, command.leader) != transaction.leadership[:2]:
+    known_term, known_leader, _ = transaction.leadership
+    if (command.term, command.leader) != (known_term, known_leader):
         data = {"leader": command.leader, "term": command.term}
         transaction.emit(EventType.LEADER_CHANGED, data, node=command.leader)
     transaction.leadership = (command.term, command.leader, transaction.context.wall_ms)
@@ -41,7 +44,10 @@ def leader_started(transaction: Transaction, command: commands.LeaderStarted) ->
 
 
 def admit_node(transaction: Transaction, command: commands.AdmitNode) -> CommandResult:
-    """Bind a name to a data directory before its peer may vote. The node counts as failed until it registers."""
+    """Bind a node name to a data directory, which must happen before the peer may vote.
+
+    The node counts as failed until the peer registers.
+    """
     problem = _identity_problem(command)
     if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
         problem = "invalid key hash"
@@ -69,7 +75,7 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
         raft_address=command.raft_address,
         api_address=command.api_address,
         status=NodeStatus.FAILED,
-        reasons=("it has not started as a member yet",),
+        reasons=("the peer has not yet started as a member of the cluster",),
     )
     if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
         return results.refuse(results.REFUSED, f"the replicated state has no space for {command.name}")
@@ -102,7 +108,7 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
     node = _build_node(command, existing)
     if existing is not None and existing.incarnation:
         now_ms = transaction.context.wall_ms
-        node = replace(node, incidents=_updated_troubles(existing, now_ms, run_reasons.PEER_RESTARTED, now_ms))
+        node = replace(node, incidents=_updated_incidents(existing, now_ms, run_reasons.PEER_RESTARTED, now_ms))
     receiver_names = outbox.receiver_names(
         [*(other for name, other in transaction.nodes.items() if name != node.name), node]
     )
@@ -158,9 +164,9 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
     if node.status is NodeStatus.FAILED:
         return results.ok(existing=True)
     status_reason = "the leader could not renew its lease"
-    troubles = _updated_troubles(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
+    incidents = _updated_incidents(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
     _set_status(
-        transaction, node, NodeStatus.FAILED, (status_reason,), troubles, failed_index=transaction.context.index
+        transaction, node, NodeStatus.FAILED, (status_reason,), incidents, failed_index=transaction.context.index
     )
     for key in sorted(transaction.runs):
         run = transaction.runs[key]
@@ -181,7 +187,7 @@ def node_active(transaction: Transaction, command: commands.NodeActive) -> Comma
         return _incarnation_not_found(command.name, command.incarnation)
     if node.status is not NodeStatus.FAILED:
         return results.ok(existing=True)
-    _set_status(transaction, node, NodeStatus.ACTIVE, (), _updated_troubles(node, transaction.context.wall_ms))
+    _set_status(transaction, node, NodeStatus.ACTIVE, (), _updated_incidents(node, transaction.context.wall_ms))
     return results.ok()
 
 
@@ -199,9 +205,8 @@ def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> C
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):
         incident = status_reasons[0] if status_reasons else ""
-        _set_status(
-            transaction, node, status, status_reasons, _updated_troubles(node, transaction.context.wall_ms, incident)
-        )
+        incidents = _updated_incidents(node, transaction.context.wall_ms, incident)
+        _set_status(transaction, node, status, status_reasons, incidents)
     return results.ok()
 
 
@@ -223,11 +228,11 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
     node = transaction.nodes.get(command.name)
     if node is None or command.directory not in ("", node.data_directory_id):
         return _node_not_found(command.name)
-    live_runs = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
-    if live_runs:
+    live_run_count = sum(1 for run in transaction.runs.values() if run.node == node.name and run.live)
+    if live_run_count:
         return results.refuse(
             results.REFUSED,
-            f"{node.name} is {node.status} and has {live_runs} runs",
+            f"{node.name} is {node.status} and has {live_run_count} runs whose faults may be active",
             hint=f"run `raftchaos node drain {node.name}`, and remove the node once its runs have ended",
         )
     if len(transaction.nodes) == 1:
@@ -309,17 +314,20 @@ def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
         transaction.unreverted_runs.drop(key)
 
 
-def _updated_troubles(node: Node, now_ms: int, new_incident: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
-    """Return a node's recent incidents, with any open one ended at `now_ms` and `new_incident` added if set."""
+def _updated_incidents(node: Node, now_ms: int, new_reason: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:
+    """Return a node's recent incidents, after ending any ongoing incident at `now_ms`.
+
+    Args:
+        new_reason: The reason for a new incident that starts at `now_ms`, or empty to add none.
+        until_ms: The end of the new incident, or 0 if it is ongoing.
+    """
     ended_incidents = tuple(
         incident if incident.until_ms else replace(incident, until_ms=now_ms) for incident in node.incidents
     )
-    if not new_incident:
+    if not new_reason:
         return ended_incidents
-    return (
-        *ended_incidents,
-        NodeIncident(new_incident, now_ms, until_ms, had_clients=bool(node.recently_used_proxies)),
-    )[-limits.MAX_NODE_PROBLEMS :]
+    new_incident = NodeIncident(new_reason, now_ms, until_ms, had_clients=bool(node.recently_used_proxies))
+    return (*ended_incidents, new_incident)[-limits.MAX_NODE_PROBLEMS :]
 
 
 def _set_status(
@@ -327,11 +335,11 @@ def _set_status(
     node: Node,
     status: NodeStatus,
     status_reasons: tuple[str, ...],
-    troubles: tuple[NodeIncident, ...],
+    incidents: tuple[NodeIncident, ...],
     **changes: Any,
 ) -> None:
     transaction.nodes.put(
-        node.name, replace(node, status=status, reasons=status_reasons, incidents=troubles, **changes)
+        node.name, replace(node, status=status, reasons=status_reasons, incidents=incidents, **changes)
     )
     data = {"from": str(node.status), "to": str(status), "drained": node.drained, "reasons": list(status_reasons)}
     transaction.emit(EventType.NODE_STATUS, data, node=node.name)

@@ -1,4 +1,8 @@
-"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's peers."""
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's peers.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
+faults.
+"""
 
 from __future__ import annotations
 
@@ -36,32 +40,34 @@ class RestoredState:
 def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     """Return the initial state of a new cluster, given a snapshot of an old one.
 
-    All nodes, tokens and CAs are dropped. Unfinished tasks end as halted, or with the final status that they were about
-    to get. The history, the halts in effect and the IDs of earlier tasks are kept, and the audit trail continues.
+    All nodes, tokens and CAs are dropped. An unfinished task ends as halted, unless it was already ending with another
+    status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept, and the audit trail
+    continues.
 
     Raises:
         ValueError: If the snapshot is invalid.
     """
-    saved = snapshot.unpack(data)
-    index = saved.applied_index + 1
-    transaction = Transaction(saved.state, EntryContext(index, wall_ms, 0))
-    unfinished = tuple(sorted(transaction.tasks))
-    for task_id in unfinished:
+    backup = snapshot.unpack(data)
+    index = backup.applied_index + 1
+    transaction = Transaction(backup.state, EntryContext(index, wall_ms, 0))
+    unfinished_task_ids = tuple(sorted(transaction.tasks))
+    for task_id in unfinished_task_ids:
         _halt_task(transaction, task_id)
-    nodes = tuple(sorted(transaction.nodes))
-    for run in sorted(transaction.unreverted_runs):
-        transaction.unreverted_runs.drop(run)
-    for name in nodes:
+    node_names = tuple(sorted(transaction.nodes))
+    for run_id in sorted(transaction.unreverted_runs):
+        transaction.unreverted_runs.drop(run_id)
+    for name in node_names:
         transaction.nodes.drop(name)
     outbox.drop_unknown_receivers(transaction)
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
     state = transaction.commit()
-    packed = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), saved.last_audited_index))
-    return RestoredState(packed, index, unfinished, nodes)
+    encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))
+    return RestoredState(encoded_state, index, unfinished_task_ids, node_names)
 
 
 def _halt_task(transaction: Transaction, task_id: str) -> None:
+    """Finish a task as if the cluster had been halted and all its nodes had failed."""
     task = transaction.tasks[task_id]
     if task.status is not TaskStatus.REVERTING:
         wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, run_reasons.HALTED)

@@ -1,10 +1,12 @@
 """Handlers for the life cycle of a run.
 
-A *run* is one step of a task on one node. The leader *plans* the run. A node requests it, and it is *granted* if the
-limits on simultaneous faults (the *blast radius*) allow. The node then reports the run as *active*, and finally as
-*finished*, with its *effects*: counters of what each fault did. A planned run that cannot take place is *skipped*.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. The leader *plans* the run, and a
+node requests it. The run is *granted* if it fits within the *blast radius*, the limits on simultaneous faults. The node
+then reports the run as *active*, and finally as *finished*, with its *effects*: counters of what each fault did. A
+planned run that cannot take place is *skipped*.
 
-A *slot* is the work for which a step needs one node. The successive runs of a slot are its *attempts*.
+A *slot* is one node's share of a step. If a run has to be repeated, the slot gets another run, and these runs are the
+slot's *attempts*. An *incarnation* is one start of a node's peer.
 """
 
 from __future__ import annotations
@@ -35,47 +37,47 @@ _MAX_QUOTED_NODE_BYTES: Final = 80
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
     """Add the planner's next runs to a task, either all or none. With `OmitRuns`, they are skipped immediately."""
-    omitted = isinstance(command, commands.OmitRuns)
+    should_skip = isinstance(command, commands.OmitRuns)
     task = transaction.tasks.get(command.task)
     if task is None:
         return results.task_not_found(command.task)
     if task.status not in (TaskStatus.PENDING, TaskStatus.RUNNING):
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}")
     progress = Progress(task, transaction.runs_of(task.id))
-    planned: dict[RunId, float] = {}
+    seconds_by_run: dict[RunId, float] = {}
     filled_slots: set[tuple[int, int, str]] = set()
-    for text, seconds in command.runs:
-        run_id = _parse_run_id(text)
+    for run_text, seconds in command.runs:
+        run_id = _parse_run_id(run_text)
         problem = (
-            "it is not a run id"
+            "the run id is malformed"
             if run_id is None
             else _planning_problem(progress.for_iteration(run_id.iteration), run_id, seconds)
         )
         if run_id is None or problem:
             return results.refuse(
-                results.REFUSED, f"{results.clip(text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
+                results.REFUSED, f"{results.clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: {problem}"
             )
         slot = (run_id.iteration, run_id.step, slot_of(task, run_id))
         if slot in filled_slots:
             return results.refuse(
-                results.REFUSED, f"{results.clip(text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
+                results.REFUSED, f"{results.clip(run_text, _MAX_QUOTED_ID_BYTES)} cannot be planned: it is listed twice"
             )
         filled_slots.add(slot)
-        planned[run_id] = float(seconds)
-    if not planned:
+        seconds_by_run[run_id] = float(seconds)
+    if not seconds_by_run:
         return results.refuse(results.REFUSED, "the command names no runs")
     if task.status is TaskStatus.PENDING:
         started_ms = task.started_ms or transaction.context.wall_ms
         transaction.transition_task(task, transitions.PLAN, TaskStatus.RUNNING, started_ms=started_ms)
-    elif not omitted and task.awaiting_health_since_ms:
+    elif not should_skip and task.awaiting_health_since_ms:
         transaction.tasks.put(task.id, replace(task, awaiting_health_since_ms=0))
-    for run_id, seconds in planned.items():
+    for run_id, seconds in seconds_by_run.items():
         planned_ms = transaction.context.wall_ms
         run = Run(run_id, RunStatus.PLANNED, run_id.node, planned_ms=planned_ms, duration_seconds=seconds)
         transaction.plan_run(run)
-        if omitted:
+        if should_skip:
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.CONDITION_FALSE)
-    return results.ok(planned=len(planned))
+    return results.ok(planned=len(seconds_by_run))
 
 
 def skip_run(transaction: Transaction, command: commands.SkipRun) -> CommandResult:
@@ -99,7 +101,7 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     if refusal is not None:
         return refusal
     if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
-        if run.node != ANY_NODE:  # An offer to any node stays open for the others.
+        if run.node != ANY_NODE:  # A run that is offered to any node stays available to the other nodes.
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
         return results.refuse(results.REFUSED, f"{command.node} has no target for this run; another node must take it")
     wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
@@ -131,7 +133,8 @@ def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...
     proxies = {
         name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
     }
-    names = {results.clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in proxies or {f"node:{command.node}"}}
+    service_names = proxies or {f"node:{command.node}"}  # A run without proxies affects the node itself.
+    names = {results.clip(name, limits.MAX_PROXY_NAME_LENGTH) for name in service_names}
     return tuple(sorted(names.union(task.services))[: limits.MAX_TASK_SERVICES])
 
 
@@ -153,7 +156,8 @@ def run_active(transaction: Transaction, command: commands.RunActive) -> Command
 def run_finished(transaction: Transaction, command: commands.RunFinished) -> CommandResult:
     """Record the end of a run. If the cluster has already ended the run, only its effects are added."""
     run = _find_run(transaction, command.run)
-    unreverted_run = None if (run_id := _parse_run_id(command.run)) is None else transaction.unreverted_runs.get(run_id)
+    run_id = _parse_run_id(command.run)
+    unreverted_run = None if run_id is None else transaction.unreverted_runs.get(run_id)
     if run is None and unreverted_run is None:
         return _run_not_found(command.run)
     reported_run = run if run is not None else unreverted_run
@@ -178,7 +182,8 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
         if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
         if status is RunStatus.INTERRUPTED and reason == run_reasons.EXPLORATION_ENDED and run.active_ms:
-            status = RunStatus.SUCCEEDED  # The end of an exploration is the normal end of its runs.
+            # The runs of a search for weak spots last until the search ends, so this interruption is their normal end.
+            status = RunStatus.SUCCEEDED
         transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
         return results.ok()
     if run.ended and not run.effects and effects:
@@ -221,9 +226,11 @@ def _check_start_request(
 
 
 def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
-    unsupported = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
-    if unsupported:
-        return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {results.join_names(unsupported, 3)}")
+    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.steps[run.id.step]])
+    if unsupported_reasons:
+        return results.refuse(
+            results.REFUSED, f"{node.name} cannot run the step: {results.join_names(unsupported_reasons, 3)}"
+        )
     # The peer's environment may have changed since the task was submitted.
     return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 
@@ -238,30 +245,35 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
         return "the task has no such step"
     if not 0 < seconds <= limits.MAX_STEP_DURATION:
         return "its duration is out of range"
-    if (run.node == ANY_NODE) is not is_peer_to_peer or (not is_peer_to_peer and run.node not in task.targets):
-        return "its node is not a target"
+    is_offered_to_any_node = run.node == ANY_NODE
+    has_valid_node = (
+        is_offered_to_any_node if is_peer_to_peer else (not is_offered_to_any_node and run.node in task.targets)
+    )
+    if not has_valid_node:
+        return "its node is not a target of the task"
     slot = slot_of(task, run)
     if slot not in slots(task, run.step, run.iteration):
         return "the task has no such slot"
     attempts = progress.attempts(run.step, slot)
     if attempts and not attempts[-1].ended:
-        return f"{attempts[-1].id} has not ended"
+        return f"the previous attempt {attempts[-1].id} has not ended"
     expected, _ = progress.next_run(run.step, slot, run.node)
-    return "" if run == expected else f"the next attempt is {expected.attempt}"
+    return "" if run == expected else f"the next attempt must have the number {expected.attempt}"
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
     """Return the reported effects, at most one per fault, without negative, overlong or surplus counters."""
     task = transaction.tasks.get(run.id.task)
     fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
-    bounded = []
+    bounded_effects = []
     for effect in command.effects[:fault_count]:
+        # The counter of affected requests or processes is sorted first, so that the limit never drops it.
         names = sorted(effect, key=lambda name: (name != TOUCHED_COUNTER, name))
         valid_names = [
             name for name in names if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH and effect[name] >= 0
         ]
-        bounded.append({name: effect[name] for name in sorted(valid_names[: limits.MAX_EFFECT_COUNTERS])})
-    return tuple(bounded)
+        bounded_effects.append({name: effect[name] for name in sorted(valid_names[: limits.MAX_EFFECT_COUNTERS])})
+    return tuple(bounded_effects)
 
 
 def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:
@@ -276,14 +288,17 @@ def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect,
 def _record_late_revert(
     transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
 ) -> CommandResult:
-    """Record that a failed revert has now succeeded. The run leaves the blast radius, but its task stays failed."""
+    """Record that a failed revert has now succeeded.
+
+    The run no longer counts toward the blast radius, but its task stays failed.
+    """
     transaction.unreverted_runs.drop(unreverted_run.id)
     if run is not None:
-        cleared = replace(run, targets=())
-        transaction.runs.put(run.id, cleared)
+        run_without_targets = replace(run, targets=())
+        transaction.runs.put(run.id, run_without_targets)
         effects = _bounded_effects(transaction, run, command)
         if effects and not run.effects:
-            _add_late_effects(transaction, cleared, effects)
+            _add_late_effects(transaction, run_without_targets, effects)
     return results.ok(reverted=True)
 
 

@@ -1,7 +1,8 @@
 """Handlers for the commands about schedules and freezes.
 
-A schedule *fires* when it is due, which starts a task or records why none was started. A schedule's *owner* is the
-caller that last saved or resumed it. A *freeze* is a period during which no task is accepted.
+A *task* is an accepted experiment. A schedule *fires* when it is due, and each *firing* either starts a task or records
+why none was started. A schedule's *owner* is the API caller that last saved or resumed it. A *freeze* is a period
+during which no task is accepted.
 """
 
 from __future__ import annotations
@@ -49,9 +50,8 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
     if refusals:
         return refusals[0]
     schedule = _rescheduled(transaction, schedule, schedule.next_due_ms, owner=transaction.context.caller)
-    extra_bytes = admission.max_schedule_bytes(schedule) - (
-        0 if existing is None else admission.max_schedule_bytes(existing)
-    )
+    existing_bytes = 0 if existing is None else admission.max_schedule_bytes(existing)
+    extra_bytes = admission.max_schedule_bytes(schedule) - existing_bytes
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the schedule ({extra_bytes} more bytes)"
@@ -87,26 +87,24 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         return _schedule_not_found(command.name)
     if schedule.suspended or schedule.next_due_ms != command.at_ms:
         return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
+    # A command with neither a reason nor an experiment only corrects the due time.
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
-    unfinished = [task for task in (firing.task for firing in schedule.firings) if task in transaction.tasks]
+    unfinished_task_ids = [firing.task for firing in schedule.firings if firing.task in transaction.tasks]
     freeze_refusal = admission.check_freezes(transaction.base, transaction.context.wall_ms)
-    reason = (
-        command.reason
-        or _owner_problem(transaction, schedule)
-        or (str(freeze_refusal["error"]) if freeze_refusal else "")
-    )
+    freeze_reason = str(freeze_refusal["error"]) if freeze_refusal else ""
+    reason = command.reason or _owner_problem(transaction, schedule) or freeze_reason
     if reason or command.orchestration is None:
         return _record_firing(
             transaction, schedule, command, Firing(command.at_ms, reason=results.clip(reason, limits.MAX_REASON_LENGTH))
         )
-    if unfinished and schedule.policy is ConcurrencyPolicy.FORBID:
+    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
         return _record_firing(
-            transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished[0]} is unfinished")
+            transaction, schedule, command, Firing(command.at_ms, reason=f"{unfinished_task_ids[0]} is unfinished")
         )
-    if unfinished and schedule.policy is ConcurrencyPolicy.REPLACE:
-        for previous_task in (transaction.tasks[key] for key in unfinished):
+    if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.REPLACE:
+        for previous_task in (transaction.tasks[key] for key in unfinished_task_ids):
             if previous_task.status is not TaskStatus.REVERTING:
                 explanation = Explanation.of(None, ReplacedBySchedule())
                 wind_down(
@@ -118,7 +116,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
                     run_reasons.CANCELLED,
                 )
         # The schedule stays due until these tasks have ended.
-        return results.ok(schedule=schedule.name, waiting=unfinished)
+        return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
     result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
     error = "" if result["ok"] else results.clip(str(result["error"]), limits.MAX_REASON_LENGTH)
@@ -153,13 +151,15 @@ def _owner_problem(transaction: Transaction, schedule: Schedule) -> str:
 
 
 def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
-    """Keep the newest `count` firings.
+    """Return at most `count` firings, dropping the oldest first.
 
-    Firings with unfinished tasks are dropped last, because the concurrency policy needs them.
+    Firings whose tasks are unfinished are dropped last, because the schedule's concurrency policy has to know about
+    those tasks.
     """
     retained = list(firings)
     while len(retained) > count:
-        retained.remove(next((firing for firing in retained if firing.task not in transaction.tasks), retained[0]))
+        finished_firings = (firing for firing in retained if firing.task not in transaction.tasks)
+        retained.remove(next(finished_firings, retained[0]))
     return tuple(retained)
 
 
@@ -172,8 +172,8 @@ def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> Command
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
     if unexpired_count >= limits.MAX_FREEZES:
         return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
-    # Expired freezes are evicted only at twice the limit, because a clock that is temporarily ahead makes all freezes
-    # look expired.
+    # A clock that is temporarily ahead makes all freezes look expired. Freezes are therefore evicted by count and not
+    # by time: the one that ends first is dropped once there are twice as many as the limit.
     if len(others) >= 2 * limits.MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
     transaction.freezes.put(freeze.id, replace(freeze, reason=results.clip(freeze.reason, limits.MAX_REASON_LENGTH)))

@@ -1,11 +1,12 @@
-"""Handlers for the life cycle of a task, from its submission until it moves to the history.
+"""Handlers for the life cycle of a task, from its submission until it moves to the history of finished tasks.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task that ends early is first *wound
-down*: its planned runs are skipped, its live runs are reverted, and its final status is stored in `Task.final`. The
-task *finishes* once all runs have ended.
+A *task* is an accepted experiment, which the code calls an `orchestration`. A *run* is one of its steps on one node,
+and is *live* while its faults may be active. The *planner* is the part of the leader that decides what each task does
+next. A *hook* is an action that is called at the start or the end of a task. A *halt* is an emergency stop of all
+faults.
 
-`Task.judged` is the evaluation of the service so far, `Task.searched` is the state of a search for weak spots, and
-`Task.resting_ms` is the time since which the service has been left to recover.
+A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and the status
+with which it will end is stored in `Task.final_status`. The task *finishes* once all runs have ended.
 """
 
 from __future__ import annotations
@@ -54,14 +55,14 @@ def submit_task(
     if problem:
         return results.refuse(results.USAGE, problem)
     orchestration = command.orchestration
-    existing = existing_task_result(transaction, command.id, orchestration)
-    if existing is not None:
-        return existing
-    admitted = admission.admit(transaction.base, command.id, orchestration, transaction.context.wall_ms)
-    task = admitted.accepted
+    existing_result = existing_task_result(transaction, command.id, orchestration)
+    if existing_result is not None:
+        return existing_result
+    decision = admission.admit(transaction.base, command.id, orchestration, transaction.context.wall_ms)
+    task = decision.accepted
     if task is None:
-        refusal = dict(admitted.refusals[0])
-        other_errors = [str(other["error"]) for other in admitted.refusals[1:]]
+        refusal = dict(decision.refusals[0])
+        other_errors = [str(other["error"]) for other in decision.refusals[1:]]
         if other_errors:
             refusal["error"] = results.clip(
                 "; ".join([str(refusal["error"]), *other_errors]), limits.MAX_RESULT_TEXT_LENGTH
@@ -102,7 +103,8 @@ def approve_task(transaction: Transaction, command: commands.ApproveTask) -> Com
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status} and is not waiting for approval")
     approver = transaction.context.caller.name if transaction.context.caller else ""
     impersonation = task.orchestration.impersonation
-    if approver in ("", task.submitted_by, impersonation and impersonation.user):
+    impersonated_user = impersonation.user if impersonation else None
+    if approver in ("", task.submitted_by, impersonated_user):
         return results.refuse(
             results.REFUSED,
             f"the task {task.id} needs approval from someone other than {results.quoted(task.submitted_by)}",
@@ -146,10 +148,11 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING) or task.hook_phase is HookAt.END:
         return _already_ending(task)
     runs = transaction.runs_of(task.id)
-    interrupted_runs = sum(1 for run in runs if run.reason == run_reasons.PAUSED or not run.ended)
-    if interrupted_runs > max(limits.MAX_PAUSED_RUNS, len(task.targets)):
+    interrupted_run_count = sum(1 for run in runs if run.reason == run_reasons.PAUSED or not run.ended)
+    if interrupted_run_count > max(limits.MAX_PAUSED_RUNS, len(task.targets)):
         return results.refuse(
-            results.REFUSED, f"the task {task.id} was paused too often: {interrupted_runs} of its runs were interrupted"
+            results.REFUSED,
+            f"the task {task.id} was paused too often: {interrupted_run_count} of its runs were interrupted",
         )
     extra_bytes = admission.extra_bytes_for_pause(task, (run for run in runs if not run.ended))
     if extra_bytes > admission.free_bytes(transaction.base):
@@ -162,7 +165,7 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
 
 
 def resume_task(transaction: Transaction, command: commands.ResumeTask) -> CommandResult:
-    """Resume a paused task. The planner gives its runs new attempts for their remaining time."""
+    """Resume a paused task. The planner repeats each interrupted run for the time that the run had left."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -190,7 +193,8 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
             results.REFUSED, f"the task {task.id} is {task.status}, or the pods do not match its steps"
         )
     progress = Progress(task, transaction.runs_of(task.id))
-    progress = progress if first_failure(progress) else progress.for_next_runs
+    if not first_failure(progress):
+        progress = progress.for_next_runs
     steps = tuple(
         replace(step, pods=progress.pods_after_replacement(index, command.pods[index]))
         for index, step in enumerate(steps)
@@ -202,7 +206,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
         pods_refreshed_after_ms=command.ended_ms,
         pods_iteration=progress.iteration,
     )
-    # The existing runs stay, and each node may still get its full number of attempts.
+    # Reserve space for the existing runs, and also for the maximum number of new runs on each node.
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
     extra_bytes = max(
         admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved_bytes, 0
@@ -240,8 +244,8 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
 def record_step_evaluation(transaction: Transaction, command: commands.RecordStepEvaluation) -> CommandResult:
     """Record how the service fared under a step.
 
-    A *stage* is a step that is expected to break the service sometimes, as part of a search. If a stage does, its
-    active runs are reverted and the task continues.
+    A *stage* is one of a series of steps that search for the service's breaking point. If a stage breaks the service,
+    the active runs are reverted, but the task continues.
     """
     task = transaction.tasks.get(command.id)
     if task is None:
@@ -254,7 +258,8 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     if steps[command.step].fault_set:
         runs = [run for run in runs if run.id.step == command.step and run.survival is None]
         task, command = record_evaluated_set(task, runs, command)
-        # Users are affected, so revert the faults even if something else may have broken the service.
+        # The service is unhealthy and its users are affected, so the faults are reverted even if they may not be the
+        # cause.
         ends_stage = ends_stage or (command.needs_recovery and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
@@ -269,14 +274,15 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
         probes=_add_probe_counts(task, command.probe_counts),
         breach=task.evaluation.breach or command.breach_location,
     )
-    resting_ms = task.awaiting_health_since_ms
+    awaiting_health_since_ms = task.awaiting_health_since_ms
     if command.needs_recovery:
         # The time to recover counts from the end of the faults, not from this evaluation.
         now_ms = transaction.context.wall_ms
         faults_ended_ms = max((run.ended_ms or now_ms for run in runs if run.active_ms), default=now_ms)
-        resting_ms = max(resting_ms, faults_ended_ms)
+        awaiting_health_since_ms = max(awaiting_health_since_ms, faults_ended_ms)
     transaction.tasks.put(
-        task.id, replace(task, evaluation=abridge_evaluation(evaluation), awaiting_health_since_ms=resting_ms)
+        task.id,
+        replace(task, evaluation=abridge_evaluation(evaluation), awaiting_health_since_ms=awaiting_health_since_ms),
     )
     if ends_stage:
         stop_runs(transaction, task.id, command.kind, run_reasons.STAGE_BROKE_SERVICE)
@@ -371,17 +377,26 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
 
 
 def wind_down(
-    transaction: Transaction, task: Task, cause: str, final: TaskStatus, explanation: Explanation, run_reason: str
+    transaction: Transaction,
+    task: Task,
+    cause: str,
+    final_status: TaskStatus,
+    explanation: Explanation,
+    run_reason: str,
 ) -> None:
     """Stop a task's runs, and record the status that the task gets once they have ended.
 
-    A final status that is already set is kept, so canceling an aborted task only ends the wait for recovery.
+    If the task already has a final status, that status is kept. Canceling an aborted task therefore only ends its wait
+    for the service to recover.
+
+    Args:
+        cause: The kind of the command that winds down the task.
     """
     if task.final_status is not None:
-        final = task.final_status
+        final_status = task.final_status
         explanation = task.explanation
     transaction.transition_task(
-        task, cause, TaskStatus.REVERTING, final_status=final, explanation=abridge_explanation(explanation)
+        task, cause, TaskStatus.REVERTING, final_status=final_status, explanation=abridge_explanation(explanation)
     )
     stop_runs(transaction, task.id, cause, run_reason)
 
@@ -398,7 +413,7 @@ def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> N
 def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
     """Move a task whose runs have all ended to the history, and return its final status."""
     progress = Progress(task, transaction.runs_of(task.id))
-    # A cancellation or halt may arrive before the leader has recorded the last findings.
+    # A search for weak spots may be canceled or halted before the leader has recorded its last findings.
     if task.orchestration.is_sequential_exploration:
         task = replace(task, exploration_progress=replace(task.exploration_progress, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
@@ -412,7 +427,7 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
     ]
     conclusion = conclusion._replace(explanation=abridge_explanation(conclusion.explanation.extended(*hook_failures)))
     transaction.transition_task(task, cause, conclusion.status, explanation=conclusion.explanation)
-    # The event that the transition emitted lacks the verdict.
+    # Add the verdict to the event that `transition_task` has just emitted.
     status_event = transaction.events.pop()
     transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(conclusion.verdict)}))
     transaction.finished_tasks.put(
@@ -442,7 +457,7 @@ def existing_task_result(
 ) -> CommandResult | None:
     """Return the result for an ID that already belongs to a task, or None if the ID is unknown.
 
-    If `orchestration` is given and differs from the task's, the result is a conflict.
+    If `orchestration` is given and differs from the experiment of that task, the result is a conflict.
     """
     task = state.tasks.get(task_id)
     if task is not None:

@@ -1,6 +1,8 @@
-"""The state transition tables of runs and tasks, which list every status change that `apply` may make.
+"""The state transition tables of tasks and runs, which list every status change that a command may make.
 
-The *cause* of a transition is the kind of the command that makes it. `docs/statuses.md` is generated from the tables.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A run is *live* while its faults may be
+active. The *cause* of a transition is the kind of the command that triggers it. `docs/statuses.md` is generated from
+the tables.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ from raftchaos.core.fsm import commands
 from raftchaos.model.state.runs import LIVE_RUN_STATUSES, RunStatus
 from raftchaos.model.state.statuses import TaskStatus
 
+# The causes of transitions.
 SUBMIT = commands.SubmitTask.kind
 PLAN = commands.PlanRuns.kind
 OMIT = commands.OmitRuns.kind
@@ -35,7 +38,7 @@ EVALUATE_STEP = commands.RecordStepEvaluation.kind
 END_SEARCH = commands.EndSearch.kind
 
 STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_SEARCH)
-"""The commands that end or interrupt a task or one of its stages. They skip planned runs and revert live ones."""
+"""The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 
 class RunTransition(NamedTuple):

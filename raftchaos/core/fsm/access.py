@@ -49,11 +49,13 @@ class TrustedAuthority(Record, frozen=True):
 
 
 class NodeIdentity(Record, frozen=True):
-    """A node's certificate status. The key is recorded at admission, and the node reports the rest."""
+    """A node's certificate status. `key_hash` is recorded when the node joins, and the node reports the rest."""
 
     name: str
     trusted_fingerprints: tuple[str, ...]
-    """The sorted fingerprints of the CAs that the node trusts. A voter lists a CA only if it has the CA's private key.
+    """The sorted fingerprints of the CAs that the node trusts.
+
+    A node that votes in Raft elections lists a CA only if it also has the CA's private key.
     """
     issuer: str
     """The fingerprint of the CA that issued the node's certificate."""
@@ -62,7 +64,7 @@ class NodeIdentity(Record, frozen=True):
 
 
 class Access(Record, frozen=True):
-    """All access control state. The dicts are copied on write, as in `ClusterState`."""
+    """All access control state. The dicts are never modified: a change replaces a dict with a copy."""
 
     tokens: dict[str, ApiToken] = field(default_factory=dict)
     join_tokens: dict[str, JoinToken] = field(default_factory=dict)

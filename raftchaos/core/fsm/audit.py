@@ -1,7 +1,8 @@
 """The audit trail: which caller sent which command, from where, and with what result.
 
-The replicated state holds only the index of the newest record. Each peer stores the records through an `AuditSink`. A
-repeated request or halt changes nothing and produces no record. Records contain no secrets, hashes of secrets, or keys.
+The replicated state holds only the log index of the newest audit record. Each peer stores the records through an
+`AuditSink`. A duplicate of an earlier request or emergency stop changes nothing and produces no record. Records contain
+no secrets, hashes of secrets, or keys.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _OMITTED_FIELDS: Final[dict[type[Command], frozenset[str]]] = {
 
 
 AuditSink = Callable[[int, AuditLine], None]
-"""Receives the log index of the previous record, and the new record.
+"""A callback that receives the log index of the previous record, and the new record.
 
 The sink is called on the thread that applies commands, so it must not block or raise.
 """
@@ -57,8 +58,8 @@ def summarize_command(command: Command) -> dict[str, Any]:
             "sha256": experiment.digest,
         }
         return {"id": _truncate(command.id), "orchestration": summary}
-    omitted = _OMITTED_FIELDS.get(type(command), ())
-    return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted}
+    omitted_fields = _OMITTED_FIELDS.get(type(command), ())
+    return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted_fields}
 
 
 def _truncate(value: Any, depth: int = _MAX_DEPTH) -> Any:

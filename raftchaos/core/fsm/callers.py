@@ -11,6 +11,7 @@ from raftchaos import limits
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES, Role
 from raftchaos.records.record import Record, from_plain
 
+# The authentication methods; see `Caller.auth_method`.
 SOCKET: Final = "socket"
 CERTIFICATE: Final = "certificate"
 INSECURE: Final = "insecure"
@@ -37,7 +38,7 @@ class Caller(Record, frozen=True):
 
     @property
     def token(self) -> str:
-        """The ID of the API token that the caller used or under which its certificate is registered, or empty."""
+        """The ID of the caller's API token, or empty if it has none. A client certificate also has a token ID."""
         method, _, token_id = self.auth_method.partition(":")
         return token_id if method in (TOKEN, CERTIFICATE) else ""
 
@@ -54,8 +55,8 @@ class Caller(Record, frozen=True):
 def parse_forwarded_caller(fields: Any) -> Caller | None:
     """Parse the caller in a message from another peer.
 
-    Returns None if the caller is missing, or is invalid in this release. Logging a command with an invalid caller would
-    make every peer exit.
+    Returns None if the caller is missing, or is invalid in this release. Such a caller must not enter the Raft log,
+    because every peer would exit when it applied the command.
     """
     try:
         caller = from_plain(fields, Caller)
@@ -72,7 +73,7 @@ The API sets it for each request, and code that proposes a command on the caller
 
 
 def caller_queue_class() -> tuple[bool, str]:
-    """Return whether the current caller may write, and its key for the HTTP server's fair queuing."""
+    """Return whether the current caller may write, and the caller's key, for the HTTP server's fair queuing."""
     caller = CALLER.get()
     return caller is None or caller.allows(Role.OPERATOR), caller_key()
 

@@ -4,12 +4,14 @@ A command is plain data. Its proposer evaluates everything that could differ bet
 expressions, schemas), so applying the command only compares and copies. On the wire and in the Raft log, a command is
 the msgpack array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. An *incarnation* is one start of a
-peer, and `directory` is the ID of a peer's data directory.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. An *exploration* is a task that
+searches for sets of faults that break a service. A *halt* is an emergency stop of all faults. An *incarnation* is one
+start of a peer, and a *lease* is the time until which a node may keep faults active without hearing from the leader. A
+field named `directory` holds the ID of a peer's data directory.
 
-The meaning and the fields of a kind never change once it is released. A change needs a new kind, whose `since` names
-its first release. `Halt`, and the commands that a peer sends before its release is known (`RegisterNode` and
-`AdmitNode`), can never be replaced.
+Once a kind of command is released, its meaning and its fields never change. A change needs a new kind, whose attribute
+`since` names the first release that has it. Three kinds can never be replaced in this way: `Halt`, and also
+`RegisterNode` and `AdmitNode`, which a peer sends before the cluster knows the peer's release.
 """
 
 from __future__ import annotations
@@ -77,7 +79,7 @@ class AdmitNode(Command, frozen=True):
 
 
 class RegisterNode(Command, frozen=True):
-    """Register a new incarnation (start) of a peer, which has reverted all faults of earlier ones."""
+    """Register a new incarnation of a peer. The peer has already reverted all faults of its earlier incarnations."""
 
     name: str
     incarnation: Count
@@ -89,7 +91,7 @@ class RegisterNode(Command, frozen=True):
     proxies: list[str] = field(default_factory=list)
     version: str = ""
     notifiers: list[str] = field(default_factory=list)
-    """The names of the receivers to which the peer delivers notices while it leads."""
+    """The names of the receivers to which the peer delivers notifications while it is the leader."""
     environment: str = ""
 
 
@@ -133,10 +135,10 @@ class DrainNode(Command, frozen=True):
 
 
 class RemoveNode(Command, frozen=True):
-    """Remove a node from the registry. The command is refused while the node has live runs.
+    """Remove a node from the registry. The command is refused while the node's faults may be active.
 
-    If `directory` is set, it must match the node's. A removal that is retried after a leader change then cannot remove
-    a new peer that has taken the name in the meantime.
+    If `directory` is set, it must match the node's data directory. This protects a new peer that has taken the same
+    name from a removal that is retried after a leader change.
     """
 
     name: str
@@ -170,7 +172,7 @@ class PauseTask(Command, frozen=True):
 
 
 class ResumeTask(Command, frozen=True):
-    """Resume a paused task, whose runs get new attempts for their remaining time."""
+    """Resume a paused task. Each interrupted run is repeated for the time that it had left."""
 
     id: str
 
@@ -195,9 +197,9 @@ class ReplacePods(LeaderCommand, frozen=True):
     id: str
     pods: list[tuple[Pod, ...]]
     ended_ms: Count
-    """The end time of the task's latest run, as of the lookup of the pods.
+    """The time at which the task's latest run had ended when the pods were looked up.
 
-    The pods of a run that ended later may have been replaced as well.
+    If another run ends after this time, its pods may have been replaced as well.
     """
 
 
@@ -217,12 +219,16 @@ class WindDownTask(LeaderCommand, frozen=True):
 
 
 class RecordStepEvaluation(LeaderCommand, frozen=True):
-    """Record how the service fared under a step. If the step is a bisection stage that broke the service, it ends."""
+    """Record how the service fared under a step.
+
+    If the step is part of a search for the service's breaking point and broke the service, the step ends.
+    """
 
     id: str
     iteration: Count
     step: Count
     survival: Survival
+    """Whether the service survived the step."""
     node: str = ""
     """The node that the result is about, or empty for all nodes."""
     inconclusive_reason: SteadyStateReason | None = None
@@ -232,7 +238,7 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     needs_recovery: bool = False
     """Whether the service has to recover before the next fault."""
     breach_location: BreachLocation | None = None
-    """The step and the time at which the service broke. It is set only if the breach ends the task."""
+    """The step and the time at which the service broke. It is set only if the task ends for that reason."""
 
 
 class RecordFindings(LeaderCommand, frozen=True):
@@ -258,7 +264,7 @@ class WatchRecovery(LeaderCommand, frozen=True):
 
 
 class CallHooks(LeaderCommand, frozen=True):
-    """Mark a task's start or end hooks as due. The task waits until they have been called."""
+    """Mark the hooks (actions at the start or end of a task) as due. The task waits until they have been called."""
 
     id: str
     at: HookAt
@@ -271,6 +277,7 @@ class HookCalled(Command, frozen=True):
 
     id: str
     hook: Count
+    """The hook's index in the experiment."""
     at: HookAt
     failure: ProbeFailure | None = None
 
@@ -284,7 +291,7 @@ class FinishTask(LeaderCommand, frozen=True):
 
 
 class StartRun(Command, frozen=True):
-    """Request a run for a node, with the targets that the node has resolved. The run is granted or refused."""
+    """Ask for permission to start a run on a node, with the targets that the node has resolved."""
 
     run: str
     node: str
@@ -310,6 +317,7 @@ class RunFinished(Command, frozen=True):
     status: str
     reason: str = ""
     effects: list[dict[str, Integer]] = field(default_factory=list)
+    """For each fault of the step, the counters of what the fault did."""
 
 
 class SaveSchedule(Command, frozen=True):
@@ -366,6 +374,7 @@ class Halt(Command, frozen=True):
     id: str
     reason: str
     origin: str
+    """The name of the node at which the halt was requested."""
 
 
 class Resume(Command, frozen=True):
@@ -441,7 +450,7 @@ class ReportIdentity(Command, frozen=True):
 
 
 class NoticesDelivered(Command, frozen=True):
-    """Record that the leader has delivered these notices to a receiver."""
+    """Record that the leader has delivered the notifications `ids` to the receiver named `notifier`."""
 
     notifier: str
     ids: list[str]

@@ -1,11 +1,14 @@
-"""Request deduplication, which makes it safe to retry a proposal (Ongaro's dissertation, 6.3).
+"""Request deduplication, which makes it safe to retry a proposal (Ongaro's Raft dissertation, section 6.3).
 
-Every proposal has a request ID. The ID contains the peer's *incarnation*, a number that increases with each start, so
-that a late result never matches a request that was made after a restart. It also contains the ID of the peer's data
-directory, because a new peer may take the name of a removed one, whose last proposals can commit after its removal. A
-task submission is the exception: its request ID is derived from the task's ID alone.
+Every proposal has a request ID. The state machine caches the results of recent requests, so that a retry changes
+nothing and gets the same result.
 
-The state machine caches the results of recent requests, so that a retry changes nothing and gets the same result.
+A request ID has three parts. The first is the ID of the peer's data directory. The peer's name would not be unique,
+because a new peer may take the name of a removed peer whose last proposals have not committed yet. The second is the
+peer's *incarnation*, a number that increases with each start, so that IDs are not reused after a restart. The third is
+a counter.
+
+The submission of a task (an experiment) is the exception: its request ID is derived from the task's ID alone.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""A buffer of recent events, which feeds event streams, metrics and the agent's log.
+"""A buffer of recent events, which feeds event streams, metrics and the peer's log output.
 
-An event's *position* is the log index of the command that caused it, and its number within that command.
+An event's *position* is a pair: the log index of the command that caused the event, and the event's number among the
+events of that command.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Final
 from raftchaos.model.state.events import Event
 
 _MAX_EVENTS: Final = 10_000
-"""How far back an event stream can be resumed."""
+"""The number of buffered events, which limits how far back an event stream can be resumed."""
 _LAST_EVENT_NUMBER: Final = 2**31 - 1
 
 Subscriber = Callable[[Event], None]

@@ -1,7 +1,12 @@
 """The invariants of the replicated state, which hold after any sequence of commands.
 
-Tests and simulations check all of them after every command. A peer checks the referential integrity of each snapshot
+Tests and simulations check all invariants after every command. A peer checks the referential integrity of each snapshot
 that it restores.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A run is *granted* when the cluster
+permits it to start, and is *live* while its faults may be active. A *slot* is one node's share of a step, which only
+one run at a time may carry out. An *incarnation* is one start of a node, and a *halt* is an emergency stop of all
+faults.
 """
 
 from __future__ import annotations
@@ -99,8 +104,9 @@ def _check_live_runs(state: ClusterState) -> Iterator[str]:
 def _check_blast_radius(state: ClusterState) -> Iterator[str]:
     """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/guarantees.md`).
 
-    A sequential task is on one node, no two runs inject the same fault into one target, and no limit is exceeded. A
-    task's limits are checked only while the task has faults of its own, because a waiting task affects nothing.
+    A sequential task has faults on at most one node. No two runs inject the same fault into one target. No task's limit
+    on nodes or pods is exceeded. A task's limits are checked only while the task has faults of its own, because a
+    waiting task affects nothing.
     """
     runs = runs_in_blast_radius(state)
     affected_nodes = nodes_of(runs)
@@ -115,7 +121,7 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
         if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(pods) > max_pods:
             yield f"{len(pods)} pods have faults, but the task {key} allows {max_pods}"
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
-            yield f"the sequential task {key} is on {sorted(nodes_of(task_runs))}"
+            yield f"the sequential task {key} is on several nodes at once: {sorted(nodes_of(task_runs))}"
     run_by_injection: dict[tuple[str, str, str], str] = {}
     for run in sorted(runs, key=lambda run: run.id):
         for target, fault in product(run.targets, sorted(fault_keys(state, run))):
@@ -150,7 +156,7 @@ def _check_task(task: Task, runs: list[Run]) -> Iterator[str]:
             continue
         slot = (run.id.step, slot_of(task, run.id))
         if slot in open_slots:
-            yield f"the task {task.id} has two open runs at {slot}"
+            yield f"the task {task.id} has two open runs in the slot {slot}"
         open_slots.add(slot)
         if run.live and (run.id.step, run.node) in live_step_nodes:
             yield f"the task {task.id} has two live runs of the step {run.id.step} on {run.node}"
@@ -183,7 +189,7 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         f"there are {size} {label}, but the limit is {max_size}" for label, size, max_size in bounds if size > max_size
     )
     yield from (
-        f"the finished task {key} takes {len(data)} bytes"
+        f"the finished task {key} takes {len(data)} bytes, but the limit is {limits.MAX_FINISHED_TASK_BYTES}"
         for key, data in state.finished_tasks.items()
         if len(data) > limits.MAX_FINISHED_TASK_BYTES
     )

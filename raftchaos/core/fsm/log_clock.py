@@ -1,4 +1,7 @@
-"""Log time: a wall clock that does not jump while tasks run. The leader uses it for timestamps and planning."""
+"""Log time: a wall clock that does not jump while tasks (accepted experiments) run.
+
+The leader uses log time for the timestamps in the Raft log, and for planning.
+"""
 
 from __future__ import annotations
 
@@ -8,16 +11,16 @@ from raftchaos.clock import Clock
 from raftchaos.core.fsm.machine import ReplicatedState
 
 MAX_DRIFT_SECONDS: Final = 1.0
-"""A wall clock that deviates from the expected time by more than this is assumed to have been set."""
+"""If the wall clock deviates from the expected time by more than this, it is assumed to have been adjusted."""
 
 
 class LogClock:
-    """A clock whose wall time follows CLOCK_BOOTTIME if the system clock is set during a task.
+    """A wall clock that ignores adjustments of the system clock during a task, and advances with CLOCK_BOOTTIME.
 
     Deadlines, delays and timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead for a
-    few seconds, every task would miss its deadline. Every peer therefore tracks the leader's time. A peer that becomes
-    the leader continues from that time, or from the newest timestamp in the log if that is later. Once all tasks have
-    finished, the system's wall clock is used again.
+    few seconds, every task would miss its deadline. Every peer therefore tracks the leader's log time. A peer that
+    becomes the leader continues from the tracked time, or from the newest timestamp in the log if that is later. Once
+    all tasks have finished, the system's wall clock is used again.
     """
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
@@ -30,13 +33,14 @@ class LogClock:
     def wall(self) -> float:
         """Return log time in seconds since the Unix epoch."""
         now = self._system_wall()
-        boot = self.boot()
+        boot_seconds = self.boot()
         if self._machine.state.tasks:
-            if self._boot_offset is not None and abs(now - boot - self._boot_offset) > MAX_DRIFT_SECONDS:
-                now = boot + self._boot_offset
-            # Without the extra half millisecond, rounding could produce an earlier timestamp.
+            if self._boot_offset is not None and abs(now - boot_seconds - self._boot_offset) > MAX_DRIFT_SECONDS:
+                now = boot_seconds + self._boot_offset
+            # Never go back before the newest timestamp in the log. The extra half millisecond keeps rounding from doing
+            # so.
             now = max(now, (self._machine.wall_ms + 0.5) / 1000)
-        self._boot_offset = now - boot
+        self._boot_offset = now - boot_seconds
         return now
 
     def sync_to_leader(self, wall_ms: int) -> None:

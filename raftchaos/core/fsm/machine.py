@@ -1,4 +1,9 @@
-"""The replicated state machine: decodes committed entries, deduplicates and applies them, and publishes the state."""
+"""The replicated state machine: it decodes committed Raft entries, deduplicates and applies them, and publishes the
+state.
+
+A *task* is an accepted experiment, and a *halt* is an emergency stop of all faults. A *checkpoint* is a hash of the
+state at some log index, which peers compare to detect that their states have diverged.
+"""
 
 from __future__ import annotations
 
@@ -54,9 +59,10 @@ class ReplicatedState:
         self.internal_errors: deque[str] = deque(maxlen=MAX_INTERNAL_ERRORS)
         """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
         self.checkpoint: tuple[int, str] = (0, "")
-        """A recent log index and the hash of the state at that index, which peers compare to detect divergence.
+        """The log index and the state hash of the latest checkpoint.
 
-        The index is 0 until the first checkpoint. The interval grows with the state, so the cost per entry stays low.
+        The index is 0 until the first checkpoint. The interval between checkpoints grows with the size of the state, so
+        the cost per entry stays low.
         """
         self.wall_ms = 0
         """The timestamp of the newest entry. It never decreases while a task is unfinished."""
@@ -70,7 +76,7 @@ class ReplicatedState:
         cached_result = self._requests.find(entry.request_id) if entry.request_id else None
         if entry.index <= self.applied_index:
             # The restored snapshot already includes this entry.
-            unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the entry {entry.index} was applied before")
+            unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the log entry {entry.index} was applied before")
             return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
         self._update_checkpoint(entry.index - 1)
         if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
@@ -124,53 +130,58 @@ class ReplicatedState:
 
     def state_hash(self) -> str:
         """Return a hash of the whole state at `applied_index`, for comparison with peers of the same release."""
-        if self._cached_hash is None or self._cached_hash[0] != self.applied_index:
-            self._cached_hash = (self.applied_index, hashlib.sha256(self._pack_snapshot()).hexdigest())
-        return self._cached_hash[1]
+        if self._cached_hash is not None:
+            hashed_index, digest = self._cached_hash
+            if hashed_index == self.applied_index:
+                return digest
+        digest = hashlib.sha256(self._pack_snapshot()).hexdigest()
+        self._cached_hash = (self.applied_index, digest)
+        return digest
 
     def _update_checkpoint(self, index: int) -> None:
         """Take a checkpoint if one is due. The state must be unchanged from `applied_index` through `index`."""
-        if index < self.checkpoint[0] + MIN_CHECKPOINT_INTERVAL:
+        previous_index, _ = self.checkpoint
+        if index < previous_index + MIN_CHECKPOINT_INTERVAL:
             return
         state = self.state
         record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished_tasks)
         # The interval is a power of two, so that even peers with different states share some checkpoints.
         interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
         checkpoint_index = index - index % interval
-        if checkpoint_index >= max(self.applied_index, self.checkpoint[0] + 1):
+        if checkpoint_index >= max(self.applied_index, previous_index + 1):
             data = snapshot.pack(snapshot.Snapshot(checkpoint_index, state, ResultCache()))
             self.checkpoint = checkpoint_index, hashlib.sha256(data).hexdigest()
 
     def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
         context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
         try:
-            applied = apply(self.state, command, context)
+            outcome = apply(self.state, command, context)
         except Exception as error:
-            # This is a bug, and every replica hits it, so all keep their state and return the same result. Raising
-            # would crash them one by one, and again after each restart.
+            # This is a bug in a handler, and every replica hits it. All replicas therefore keep their state and return
+            # the same result. Raising the error would crash them one by one, and again after each restart.
             if isinstance(error, MemoryError | RecursionError):
-                raise  # These errors are local to this machine, so continuing would make it diverge.
+                raise  # Other replicas may not hit these errors, so continuing would make this replica diverge.
             message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
             self.internal_errors.append(message)
-            applied = ApplyOutcome(
+            outcome = ApplyOutcome(
                 self.state,
                 results.refuse(results.INTERNAL, f"{command.kind} failed because of a bug in raftchaos"),
                 (),
             )
-        if caller is not None and not _is_duplicate_halt(command, applied.result):
+        if caller is not None and not _is_duplicate_halt(command, outcome.result):
             if self.audit_sink is not None:
-                self.audit_sink(self.last_audited_index, build_audit_line(entry, command, caller, applied.result))
+                self.audit_sink(self.last_audited_index, build_audit_line(entry, command, caller, outcome.result))
             self.last_audited_index = entry.index
-        return self._commit(entry, applied)
+        return self._commit(entry, outcome)
 
-    def _commit(self, entry: CommittedEntry, applied: ApplyOutcome) -> CommandResult:
+    def _commit(self, entry: CommittedEntry, outcome: ApplyOutcome) -> CommandResult:
         self.previous_state = self.state
-        self.state = applied.state
+        self.state = outcome.state
         self.applied_index = entry.index
-        result: dict[str, Any] = applied.result
+        result: dict[str, Any] = outcome.result
         if not self._requests.contains(entry.request_id):
             self._requests.remember(entry.request_id, result)
-        self.internal_errors.extend(self.events.add(applied.events))
+        self.internal_errors.extend(self.events.add(outcome.events))
         return result
 
 
@@ -183,15 +194,17 @@ def _handler_deduplicates(command: Command, cached_result: CommandResult) -> boo
 
 
 def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
-    """Return whether the log already had this halt. Every peer that obeys a halt proposes it."""
+    """Return whether the log already had this halt. Duplicates are normal, since every peer proposes a halt that it
+    obeys.
+    """
     return isinstance(command, Halt) and bool(result.get("existing") or result.get("lifted"))
 
 
 def _repeated_result(command: Command, cached_result: CommandResult) -> CommandResult:
     """Return the result for a repeated request.
 
-    For a refused submission, the result says that the task ID cannot be reused, because the original reason for the
-    refusal may no longer apply.
+    If the request is a submission that was refused, the result also says that the task ID cannot be reused. The
+    original reason alone could mislead, because it may no longer apply.
     """
     if not isinstance(command, SubmitTask):
         return {**cached_result, "repeated": True}

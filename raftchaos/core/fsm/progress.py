@@ -1,13 +1,16 @@
-"""The progress of a task, derived from its runs. A *run* is one step of the task on one node.
+"""The progress of a task (an accepted experiment), derived from its runs. A *run* is one step of the task on one node.
 
-A *slot* is a unit of work that one run at a time carries out, and the runs of a slot are its *attempts*. Each iteration
-of the steps has its own slots. What a slot is depends on the coordination mode:
+A *slot* is one node's share of a step. One run at a time carries out a slot, and the successive runs of a slot are its
+*attempts*. A task may repeat its steps, and each such *iteration* has its own slots. The number of slots depends on the
+task's coordination mode:
 
-- In parallel and sequential, a step has one slot for each target node.
-- In leaderAssigned, a step has a single slot.
-- In peerToPeer, a step has as many slots as it needs nodes.
+- In the modes `parallel` and `sequential`, a step has one slot for each target node.
+- In the mode `leaderAssigned`, a step has a single slot.
+- In the mode `peerToPeer`, a step has as many slots as it needs nodes.
 
-A run is *cut short* if a pause or the replacement of its target ends it. The next attempt gets the remaining time.
+A run is *cut short* if the task is paused or the run's target is replaced. The next attempt gets the remaining time. A
+run is *lost* if its node fails or never requests it. A *one-shot* fault, such as killing a process, cannot be
+reverted. An *exploration* is a task that searches for sets of faults that break a service.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
 
 MIN_REMAINING_SECONDS: Final = 0.1
-"""A run that is cut short with no more than this remaining counts as complete."""
+"""A run that is cut short counts as complete if no more than this many seconds of it remain."""
 
 ASSIGNED_MODES: Final = frozenset({CoordinationMode.LEADER_ASSIGNED, CoordinationMode.PEER_TO_PEER})
 """The modes in which a slot is not tied to a node, so that another node can take over."""
@@ -121,7 +124,10 @@ class Progress:
 
     @property
     def rollout_position(self) -> RolloutPosition | None:
-        """The stage that the rollout has reached, or None if the task is not a rollout or has not begun."""
+        """The stage that a rollout has reached, or None if the task is not a rollout or has not begun.
+
+        A *rollout* is a task that extends its faults to more nodes in stages, with one iteration per stage.
+        """
         if not self.task.first_stages or not self.runs:
             return None
         return RolloutPosition(self.iteration, self.task.iterations, len(self.task.targets_in(self.iteration)))
@@ -157,29 +163,30 @@ class Progress:
             attempt = attempts[-1].id.attempt + nodes_per_step(task) if attempts else int(slot) + 1
         else:
             attempt = attempts[-1].id.attempt + 1 if attempts else 1
-        full_duration = task.orchestration.steps[step].duration_seconds
+        full_duration_seconds = task.orchestration.steps[step].duration_seconds
         if not attempts and task.orchestration.mode is CoordinationMode.PARALLEL:
             # All nodes begin a step together. A node starts late only if pods moved to it during the step, so it gets
             # just the remaining time.
             step_runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
-            cut_short = [run for run in step_runs if run.reason in run_reasons.RESUMABLE]
-            if cut_short:
-                latest = max(cut_short, key=lambda run: run.ended_ms)
-                full_duration = max(seconds_left(latest), MIN_REMAINING_SECONDS)
-        repeats_fault_set = (
-            attempts and attempts[-1].survival is not None and step == task.exploration_progress.repeated_step
+            cut_short_runs = [run for run in step_runs if run.reason in run_reasons.RESUMABLE]
+            if cut_short_runs:
+                latest_run = max(cut_short_runs, key=lambda run: run.ended_ms)
+                full_duration_seconds = max(seconds_left(latest_run), MIN_REMAINING_SECONDS)
+        was_evaluated = bool(attempts) and attempts[-1].survival is not None
+        repeats_fault_set = was_evaluated and step == task.exploration_progress.repeated_step
+        duration_seconds = (
+            full_duration_seconds if repeats_fault_set else next_duration(attempts, full_duration_seconds)
         )
-        duration = full_duration if repeats_fault_set else next_duration(attempts, full_duration)
-        return RunId(task.id, self.iteration, step, node, attempt), duration
+        return RunId(task.id, self.iteration, step, node, attempt), duration_seconds
 
     def due_ms(self, step: int, slot: str) -> int:
         """Return the earliest time of a slot's next attempt, with exponential backoff after failures."""
         attempts = self.attempts(step, slot)
         if not attempts or attempts[-1].status is not RunStatus.FAILED:
             return 0
-        failures = sum(1 for run in attempts if run.status is RunStatus.FAILED)
-        backoff = self.task.orchestration.steps[step].backoff_seconds or 0.0
-        return attempts[-1].ended_ms + int(backoff * 1000 * 2 ** (failures - 1))
+        failure_count = sum(1 for run in attempts if run.status is RunStatus.FAILED)
+        backoff_seconds = self.task.orchestration.steps[step].backoff_seconds or 0.0
+        return attempts[-1].ended_ms + int(backoff_seconds * 1000 * 2 ** (failure_count - 1))
 
     def step_ended_ms(self, step: int) -> int:
         """Return when the last run of a step ended, or 0 if none has."""
@@ -203,24 +210,24 @@ class Progress:
     def pods_after_replacement(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
         """Return the pods that a step should target, given the pods that exist now.
 
-        The number of pods never grows. Nodes on which the step is running or over keep their old pods, so that a
-        replacement does not cause the step to be repeated.
+        The number of pods never grows. A node keeps its old pods if the step is running or has ended there, so that
+        replacing a pod does not cause the step to be repeated.
         """
         previous_pods = self.task.orchestration.steps[step].pods
-        retained = [
+        retained_pods = [
             pod for pod in previous_pods if self.state(step, pod.node) not in (SlotState.EMPTY, SlotState.RETRY_PENDING)
         ]
-        retained_nodes = [pod.node for pod in retained]
+        retained_nodes = [pod.node for pod in retained_pods]
         candidates = sorted(
             (pod for pod in current_pods if pod.node not in retained_nodes), key=lambda pod: pod not in previous_pods
         )
         # A run with more pods than the limit allows would wait forever.
         max_per_node = self.task.orchestration.limits.max_pods or limits.MAX_STEP_PODS
         candidate_nodes = [pod.node for pod in candidates]
-        within_limit = [
+        pods_within_limit = [
             pod for index, pod in enumerate(candidates) if candidate_nodes[:index].count(pod.node) < max_per_node
         ]
-        return (*retained, *within_limit[: len(previous_pods) - len(retained)])
+        return (*retained_pods, *pods_within_limit[: len(previous_pods) - len(retained_pods)])
 
     def is_over(self, step: int) -> bool:
         """Return whether all slots of a step have reached a final state."""
@@ -254,33 +261,30 @@ def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
 def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     if not attempts:
         return SlotState.EMPTY
-    last = attempts[-1]
-    if not last.ended:
+    last_run = attempts[-1]
+    if not last_run.ended:
         return SlotState.OPEN
-    if last.status in (RunStatus.SUCCEEDED, RunStatus.DONE):
+    if last_run.status in (RunStatus.SUCCEEDED, RunStatus.DONE):
         return SlotState.SUCCEEDED
-    if last.status is RunStatus.REVERT_FAILED:
+    if last_run.status is RunStatus.REVERT_FAILED:
         return SlotState.FAILED
     attempts_without_target = sum(1 for run in attempts if run.reason == run_reasons.NO_TARGET)
     counted_attempts = sum(1 for run in attempts if run.reason not in run_reasons.RESUMABLE) - attempts_without_target
-    if last.status is RunStatus.FAILED:
+    if last_run.status is RunStatus.FAILED:
         may_retry = step.backoff_seconds is not None and counted_attempts <= step.retries
-        return (
-            SlotState.RETRY_PENDING
-            if may_retry and not any(fault.one_shot for fault in step.faults)
-            else SlotState.FAILED
-        )
-    if last.reason in _STATE_BY_REASON:
-        return _STATE_BY_REASON[last.reason]
-    if last.reason in run_reasons.RESUMABLE:
-        return _state_after_cut_short(step, last)
-    if last.status is RunStatus.SKIPPED and not _skip_counts_as_lost(task, last):
+        will_retry = may_retry and not any(fault.one_shot for fault in step.faults)
+        return SlotState.RETRY_PENDING if will_retry else SlotState.FAILED
+    if last_run.reason in _STATE_BY_REASON:
+        return _STATE_BY_REASON[last_run.reason]
+    if last_run.reason in run_reasons.RESUMABLE:
+        return _state_after_cut_short(step, last_run)
+    if last_run.status is RunStatus.SKIPPED and not _skip_counts_as_lost(task, last_run):
         return SlotState.SKIPPED
-    if last.reason == run_reasons.NO_TARGET:
+    if last_run.reason == run_reasons.NO_TARGET:
         return SlotState.RETRY_PENDING if attempts_without_target < len(task.targets) else SlotState.LOST
-    if may_have_happened(step, last):
+    if may_have_happened(step, last_run):
         return SlotState.LOST
-    if _may_be_reassigned(task, last) and counted_attempts <= step.retries:
+    if _may_be_reassigned(task, last_run) and counted_attempts <= step.retries:
         return SlotState.RETRY_PENDING
     return SlotState.LOST
 
@@ -288,7 +292,8 @@ def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]
 def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a node's slot in an exploration.
 
-    An exploration depends on no particular node, so a lost node does not fail it and may take part again.
+    An exploration depends on no particular node. Losing a node does not fail the exploration, and the node may take
+    part again later.
     """
     if attempts and not attempts[-1].ended:
         return SlotState.OPEN
@@ -312,22 +317,21 @@ def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run
     state = _ordinary_slot_state(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
-    last = attempts[-1]
-    exploration_is_over = task.exploration_progress.end_reason
-    if (
-        last.survival is not None
-        and last.id.step == task.exploration_progress.repeated_step
-        and not exploration_is_over
-    ):
+    last_run = attempts[-1]
+    exploration_is_over = bool(task.exploration_progress.end_reason)
+    was_evaluated = last_run.survival is not None
+    if was_evaluated and last_run.id.step == task.exploration_progress.repeated_step and not exploration_is_over:
         return SlotState.RETRY_PENDING
-    is_abandoned = state is SlotState.LOST or (
-        state is SlotState.RETRY_PENDING and (exploration_is_over or last.survival is not None)
-    )
-    return SlotState.SKIPPED if is_abandoned else state
+    retry_is_pointless = state is SlotState.RETRY_PENDING and (exploration_is_over or was_evaluated)
+    if state is SlotState.LOST or retry_is_pointless:
+        return SlotState.SKIPPED
+    return state
 
 
 def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
-    """Return the state of a slot whose run was cut short. If the pods have moved, the step continues on their new
+    """Return the state of a slot whose run was cut short.
+
+    If the step's pods have moved away from the run's node, the slot is skipped and the step continues on their new
     nodes.
     """
     if step.nodes and run.node not in step.nodes:
@@ -336,7 +340,7 @@ def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
 
 
 def may_have_happened(step: ResolvedStep, run: Run) -> bool:
-    """Return whether a lost run of a one-shot step was granted and has an unknown result.
+    """Return whether a run of a one-shot step was allowed to start, but lost its node before it reported a result.
 
     Such a run may have taken effect, so it is never repeated.
     """
@@ -352,7 +356,10 @@ def seconds_left(run: Run) -> float:
 
 
 def next_duration(attempts: Sequence[Run], full_duration: float) -> float:
-    """Return the next attempt's duration in seconds: the remainder of a run that was cut short, or the same again."""
+    """Return the duration of the next attempt in seconds.
+
+    After a run that was cut short, this is the remaining time. After any other run, it is that run's duration.
+    """
     if not attempts:
         return full_duration
     last = attempts[-1]
@@ -367,7 +374,10 @@ def _skip_counts_as_lost(task: Task, run: Run) -> bool:
 
 
 def _may_be_reassigned(task: Task, run: Run) -> bool:
-    """Return whether another node may repeat a lost run. An offer that no node requested is not repeated."""
+    """Return whether another node may repeat a lost run.
+
+    A run that was offered to all nodes and requested by none is not repeated.
+    """
     mode = task.orchestration.mode
     if mode is CoordinationMode.PEER_TO_PEER:
         return run.status is RunStatus.INTERRUPTED

@@ -1,8 +1,8 @@
 """The results of commands, which the state machine returns to the proposer.
 
-A result is a plain dict that is identical on every peer: `{"ok": True, ...}`, or a refusal `{"ok": False, "code": ...,
-"error": ...}` with an optional hint. The codes are those of `raftchaos.errors`, plus `STALE_TERM`, which only a deposed
-leader receives.
+A result is a plain dict that is identical on every peer. It is either `{"ok": True, ...}`, or a *refusal* with the keys
+`ok` (False), `code`, `error` and optionally a hint. The codes are those of `raftchaos.errors`, plus `STALE_TERM`, which
+only a deposed leader receives.
 """
 
 from __future__ import annotations
@@ -62,8 +62,10 @@ def clip(text: str, max_bytes: int) -> str:
     """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed."""
     encoded = text.encode("utf-8", "replace")
     if len(encoded) <= max_bytes:
-        return text if len(encoded) == len(text) else encoded.decode()
-    return encoded[: max(max_bytes - len(_ELLIPSIS.encode()), 0)].decode("utf-8", "ignore") + _ELLIPSIS
+        is_ascii = len(encoded) == len(text)
+        return text if is_ascii else encoded.decode()
+    kept_bytes = max(max_bytes - len(_ELLIPSIS.encode()), 0)
+    return encoded[:kept_bytes].decode("utf-8", "ignore") + _ELLIPSIS
 
 
 def quoted(text: str) -> str:

@@ -1,7 +1,11 @@
-"""The reasons why a run (one step of a task on one node) was skipped or ended early.
+"""The reasons why a run was skipped or ended early.
 
-The values are stored in the replicated state, compared by the planner, and shown to users. In the sentences, "it"
-refers to the run.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *planner* is the part of the leader
+that decides what each task does next. A *weak spot* is a minimal set of faults that breaks a service. A *one-shot*
+fault, such as killing a process, cannot be reverted.
+
+The values are stored in the replicated state, compared by the planner, and shown to users. Where a value says "it", it
+means the run.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ NODE_FAILED: Final = str(InterruptReason.NODE_FAILED)
 PEER_RESTARTED: Final = str(InterruptReason.RESTART)
 """The node's peer restarted."""
 LEASE_EXPIRED: Final = str(InterruptReason.LEASE)
-"""The node lost contact with the leader, so its lease expired and it reverted its faults."""
+"""The node lost contact with the leader for too long, and reverted its faults as a precaution."""
 CANCELLED: Final = str(InterruptReason.CANCEL)
 """The task was canceled."""
 HALTED: Final = str(InterruptReason.HALT)
@@ -30,7 +34,7 @@ STEP_FAILED: Final = str(InterruptReason.STEP_FAILED)
 STAGE_BROKE_SERVICE: Final = str(InterruptReason.BROKE)
 """The run was part of a search for the service's breaking point, and the service did not survive it."""
 STEADY_STATE_BREACHED: Final = str(InterruptReason.STEADY_STATE)
-"""The service did not keep its steady state."""
+"""The service did not keep its steady state (the conditions that a healthy service meets)."""
 UNHEALTHY_BASELINE: Final = str(InterruptReason.UNHEALTHY_BASELINE)
 """The service was not healthy before the first fault."""
 HEALTH_UNKNOWN: Final = str(InterruptReason.UNKNOWN)
@@ -43,7 +47,7 @@ NOT_REQUESTED: Final = statuses.NOT_REQUESTED
 """No node requested the planned run in time."""
 TARGET_REPLACED: Final = "something has taken the place of its target"
 """The target process was restarted or the target pod was replaced. The run continues on the new target."""
-TARGET_RECOVERED: Final = "what it ended serves again"
+TARGET_RECOVERED: Final = "the target is serving again"
 """The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
 FAILURE_BUDGET_SPENT: Final = "too many requests have failed"
 """A search for weak spots has caused as many failed requests as the experiment allows."""
@@ -56,16 +60,18 @@ INTERNAL_ERROR: Final = "a bug in raftchaos ended the search; see the leader's l
 NO_TARGET: Final = "it found no target there"
 """The node has nothing that the step's faults could target."""
 CONDITION_FALSE: Final = "the step's condition does not hold"
-"""The step's condition, or one that it inherited, does not hold."""
-ONE_SHOT_OUTCOME_UNKNOWN: Final = "it may have happened: the peer ended before it could record that; it is not repeated"
+"""The step's own condition, or a condition that the step inherited, does not hold."""
+ONE_SHOT_OUTCOME_UNKNOWN: Final = (
+    "the fault may have happened, but the peer exited before recording it; it is not repeated"
+)
 """The peer exited before it could record whether a one-shot fault took effect, so the fault is not repeated."""
 
 COUNTED_AS_LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOT_REQUESTED, NO_TARGET})
-"""The reasons for a skipped run that count as losing the run's node, and so can fail the step."""
+"""If a run is skipped for one of these reasons, its node counts as lost, which can fail the step."""
 
 
 RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
-"""The reasons after which a run continues in a new attempt, for its remaining time."""
+"""If a run ends for one of these reasons, a new run continues the step for the remaining time."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE_PASSED,

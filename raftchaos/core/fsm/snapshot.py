@@ -2,6 +2,9 @@
 
 The encoding is canonical. Equal states give equal bytes on every peer, so their hashes show whether replicas agree.
 Collections are sorted by key unless their order has a meaning.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
+faults, and a *freeze* is a period during which no task is accepted.
 """
 
 from __future__ import annotations
@@ -65,7 +68,7 @@ class _StoredAccess(Record, frozen=True):
 
 
 class _StoredSnapshot(Record, frozen=True, array_like=True):
-    """The stored layout of a snapshot. Dicts are stored as their values, which contain their own keys."""
+    """The stored layout of a snapshot. A dict is stored as a tuple of its values, since each value contains its key."""
 
     magic: str
     version: int
@@ -74,11 +77,14 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     term: Count
     leader: str
     leader_ms: Count
+    """The time at which the leader announced itself."""
     nodes: tuple[Node, ...]
     tasks: tuple[Task, ...]
     runs: tuple[Run, ...]
     unreverted: tuple[Run, ...]
+    """The runs whose faults could not be reverted."""
     finished: tuple[bytes, ...]
+    """The encoded summaries of the finished tasks."""
     retired_task_hashes: bytes
     """The concatenated ID hashes of the tasks that were evicted from the history."""
     halts: tuple[HaltRecord, ...]
@@ -92,6 +98,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     """The younger generation of the cached request results."""
     access: _StoredAccess
     notices: tuple[Notice, ...]
+    """The notifications that have not been delivered yet."""
     notices_dropped: Count
     last_audited_index: Count
     """The log index of the newest audit record."""
@@ -178,8 +185,8 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         stored.retired_task_hashes[offset : offset + hash_bytes]
         for offset in range(0, len(stored.retired_task_hashes), hash_bytes)
     )
-    finished = {task_summary.decode_summary(data).id: data for data in stored.finished}
-    if len(finished) != len(stored.finished):
+    finished_tasks = {task_summary.decode_summary(data).id: data for data in stored.finished}
+    if len(finished_tasks) != len(stored.finished):
         raise ValueError("a finished task occurs twice")
     for _, result in stored.older_results + stored.younger_results:
         unpack_record(result, dict)
@@ -188,7 +195,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         tasks=_index_by("id", stored.tasks),
         runs=_index_by("id", stored.runs),
         unreverted_runs=_index_by("id", stored.unreverted),
-        finished_tasks=finished,
+        finished_tasks=finished_tasks,
         retired_task_hashes=dict.fromkeys(hashes),
         halts=_index_by("id", stored.halts),
         lifted_halts=dict.fromkeys(stored.lifted_halts),

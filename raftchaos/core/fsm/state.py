@@ -2,6 +2,9 @@
 
 A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
 and may keep a state for as long as they like.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *notice* is a notification for an
+external receiver.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ class HaltRecord(Record, frozen=True):
     origin: str
     """The name of the node at which the halt was requested."""
     wall_ms: Count
+    """The time of the halt, in milliseconds since the Unix epoch."""
 
 
 class ClusterState(Struct, frozen=True):
@@ -38,12 +42,15 @@ class ClusterState(Struct, frozen=True):
     finished_tasks: dict[str, bytes] = field(default_factory=dict)
     """The finished tasks, oldest first, each encoded by `raftchaos.core.fsm.task_summary.summarize`."""
     retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
-    """The hashed IDs of the tasks that were evicted from `finished_tasks`, oldest first, so that their IDs are not reused."""
-    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
-    """The runs whose faults could not be reverted, including those of finished tasks.
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`, oldest first.
 
-    Such a run counts toward the limits on simultaneous faults until its node reports the revert, restarts or is
-    removed.
+    They are kept so that these IDs are not reused.
+    """
+    unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
+    """The runs whose faults could not be reverted, including runs of finished tasks.
+
+    Such a run counts toward the limits on simultaneous faults until its node reports a successful revert, restarts or
+    is removed.
     """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
     lifted_halts: dict[str, None] = field(default_factory=dict)
@@ -61,9 +68,9 @@ class ClusterState(Struct, frozen=True):
     access: Access = field(default_factory=Access)
     """The tokens, trusted CAs and revocations."""
     notices: dict[str, Notice] = field(default_factory=dict)
-    """The outbox: a bounded number of undelivered notices by ID, oldest first."""
+    """The undelivered notices by ID, oldest first. Their number is limited."""
     notices_dropped: int = 0
-    """The number of notices that were dropped undelivered because the outbox was full."""
+    """The number of undelivered notices that were dropped because `notices` was full."""
 
     @property
     def halted(self) -> bool:

@@ -1,10 +1,15 @@
 """Task records: what each node observed during a task, and how the records are merged into a report.
 
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated check of the
+service's health, and a *sample* holds its results for one short interval. An *objective* is a probe's limit on errors,
+latency or throughput. A *load* is a stream of requests that raftchaos itself sends. Times are in milliseconds since the
+Unix epoch, on the leader's clock.
+
 A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
 on all nodes, and records can be added up span by span.
 
-A record also totals the *operations* (commands and queries) that passed the node's proxies before, during and after
-the faults.
+A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies
+before, during and after the faults.
 """
 
 from __future__ import annotations
@@ -50,7 +55,7 @@ MAX_RECORDED_SECONDS: Final = 6 * 3600
 MAX_LIVE_SECONDS: Final = 900
 """The longest time that is summarized for a running task. It is shorter because live views refresh often."""
 _TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
-"""The average time from the start of a second of traffic until its sample."""
+"""The average delay between the start of a second of traffic and the sample that describes that second."""
 _RECENT_SPANS: Final = 5
 """The number of most recent spans that make up the period "now" in a live report. A span is usually one second."""
 _MAX_SPANS: Final = 600
@@ -131,10 +136,10 @@ def merge_recorded_operations(recorded: Iterable[RecordedOperation]) -> dict[Tas
 
 
 class TrafficSecond(NamedTuple):
-    """A second of the traffic that a node's proxies relayed, or that a load sent."""
+    """The traffic that a node's proxies relayed, or that a load sent, in one second."""
 
     at_ms: int
-    """The start of the second, in log time."""
+    """The start of the second."""
     requests: int
     failed: int
     latencies: bytes
@@ -144,7 +149,7 @@ class TrafficSecond(NamedTuple):
 
     @classmethod
     def from_bucket(cls, at_ms: int, bucket: bytes, endpoint: str = ALL_ENDPOINTS) -> Self:
-        """Total an encoded traffic bucket.
+        """Return the totals of an encoded traffic bucket, which holds the traffic statistics of one second.
 
         Raises:
             UsageError: If the bucket is invalid.
@@ -158,6 +163,7 @@ class SpanGrid(Record, frozen=True, array_like=True):
 
     start_ms: Count
     step_ms: Count
+    """The length of each span."""
     count: Count
 
     @classmethod
@@ -167,18 +173,23 @@ class SpanGrid(Record, frozen=True, array_like=True):
         A load starts with the task, so a task with a load has no earlier traffic to cover.
         """
         accepted_ms = task.approved_ms or task.submitted_ms
-        first_ms = (
-            accepted_ms if task.orchestration.load else (task.started_ms or accepted_ms) - 1000 * BASELINE_SECONDS
-        )
+        if task.orchestration.load:
+            first_ms = accepted_ms
+        else:
+            first_ms = (task.started_ms or accepted_ms) - 1000 * BASELINE_SECONDS
         start_second = max(first_ms // 1000, ended_ms // 1000 - max_seconds)
         seconds = max(ended_ms // 1000 + 1 - start_second, 1)
-        step_seconds = -(-seconds // _MAX_SPANS)
-        return cls(start_second * 1000, step_seconds * 1000, -(-seconds // step_seconds))
+        step_seconds = _divide_rounding_up(seconds, _MAX_SPANS)
+        return cls(start_second * 1000, step_seconds * 1000, _divide_rounding_up(seconds, step_seconds))
 
     def index_of(self, at_ms: int) -> int | None:
         """Return the index of the span that contains this time, or None if there is none."""
         index = (at_ms - self.start_ms) // self.step_ms
         return index if 0 <= index < self.count else None
+
+
+def _divide_rounding_up(dividend: int, divisor: int) -> int:
+    return (dividend + divisor - 1) // divisor
 
 
 class RecordedTraffic(Record, frozen=True, array_like=True):
@@ -209,7 +220,7 @@ class RecordedProbe(Record, frozen=True, array_like=True):
 
     spans: tuple[RecordedSamples, ...]
     failures: tuple[tuple[Count, ProbeFailure], ...]
-    """The first failures with their times, without immediate repetitions."""
+    """The first failures, each with its time. A failure that repeats the previous one is left out."""
     detected_ms: Count | None
     """The time from the first fault to the first failure after it, if any. Always None for a traffic probe."""
 
@@ -228,7 +239,7 @@ class TaskRecord(Record, frozen=True):
     version: str
     traffic: tuple[RecordedTraffic, ...]
     probes: tuple[RecordedProbe, ...]
-    """The results of the probes, in the order of the steady state."""
+    """The results of the probes, in the order in which the experiment lists them."""
     task_with_runs: TaskWithRuns | None
     """The task itself, or None if the record is sent to a peer that already has it."""
     operations: tuple[RecordedOperation, ...] = ()
@@ -243,19 +254,21 @@ def build_record(
     seconds: Iterable[TrafficSecond],
     max_seconds: int = MAX_RECORDED_SECONDS,
 ) -> TaskRecord:
-    """Summarize a node's observations of a task. Secrets are redacted, because every viewer may read the record."""
+    """Summarize a node's observations of a task. Secrets are redacted, because any API user may read the record."""
     task = task_with_runs.task
-    search_state = replace(task.exploration_progress, findings=redact_findings(task.exploration_progress.findings))
-    task = replace(task, orchestration=redact_experiment(task.orchestration), exploration_progress=search_state)
-    redacted = replace(task_with_runs, task=task)
+    exploration_progress = replace(
+        task.exploration_progress, findings=redact_findings(task.exploration_progress.findings)
+    )
+    task = replace(task, orchestration=redact_experiment(task.orchestration), exploration_progress=exploration_progress)
+    redacted_task_with_runs = replace(task_with_runs, task=task)
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
-    first_fault_ms = min((run.active_ms for run in redacted.runs if run.active_ms), default=ended_ms)
+    first_fault_ms = min((run.active_ms for run in redacted_task_with_runs.runs if run.active_ms), default=ended_ms)
     recorded_probes = []
     for index, probe in enumerate(task.orchestration.steady_state):
         probe_samples = [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
         recorded_probes.append(_record_probe(spans, probe, probe_samples, first_fault_ms))
-    return TaskRecord(node, version, _record_traffic(spans, seconds), tuple(recorded_probes), redacted)
+    return TaskRecord(node, version, _record_traffic(spans, seconds), tuple(recorded_probes), redacted_task_with_runs)
 
 
 def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:
@@ -283,16 +296,20 @@ def _record_probe(
         index = spans.index_of(sample.at_ms - delay_ms)
         if index is None:
             continue
-        counts, unknown = totals_by_span.get(index, ((), 0))
-        if not is_traffic_probe and sample.counts == ((0, 0),):
-            unknown += 1
-        totals_by_span[index] = _add_counts(counts, sample.counts), unknown
+        counts, unknown_count = totals_by_span.get(index, ((), 0))
+        has_no_result = sample.counts == ((0, 0),)
+        if not is_traffic_probe and has_no_result:
+            unknown_count += 1
+        totals_by_span[index] = _add_counts(counts, sample.counts), unknown_count
         if sample.failure is None or len(failures) >= _MAX_FAILURES:
             continue
         # Compare the descriptions, because failures that differ only in rounded details would look identical in a
         # report.
-        if not failures or describe_failure(failures[-1][1]) != describe_failure(sample.failure):
-            failures.append((sample.at_ms, sample.failure))
+        if failures:
+            _, previous_failure = failures[-1]
+            if describe_failure(previous_failure) == describe_failure(sample.failure):
+                continue
+        failures.append((sample.at_ms, sample.failure))
     failure_offsets_ms = (
         sample.at_ms - first_fault_ms
         for sample in samples
@@ -338,17 +355,19 @@ def merge_traffic(
             failed[span.span_index] = (failed[span.span_index] or 0) + span.failed
             latencies[span.span_index].merge_packed(span.latencies)
             had_waiting_requests[span.span_index] |= span.hung
-    stalled = [waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)]
-    hung = _ignore_short_hangs(stalled, spans.step_ms)
+    is_unanswered_by_span = [
+        waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)
+    ]
+    is_hung_by_span = _ignore_short_hangs(is_unanswered_by_span, spans.step_ms)
 
     end_ms = spans.start_ms + spans.count * spans.step_ms
-    faults_begin = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
-    recovery_begin = max(0, (faults_end_ms or end_ms) + spans.step_ms - spans.start_ms) // spans.step_ms
+    first_fault_span = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.step_ms
+    first_recovery_span = max(0, (faults_end_ms or end_ms) + spans.step_ms - spans.start_ms) // spans.step_ms
     periods: dict[TrafficPeriod, tuple[int, int]] = {}
     if faults_end_ms or live:
-        periods["before"] = (0, faults_begin)
-        periods["faults"] = (faults_begin, recovery_begin)
-        periods["after"] = (recovery_begin, spans.count)
+        periods["before"] = (0, first_fault_span)
+        periods["faults"] = (first_fault_span, first_recovery_span)
+        periods["after"] = (first_recovery_span, spans.count)
     if live:
         periods["now"] = (max(0, spans.count - _RECENT_SPANS), spans.count)
     return ReportedTraffic(
@@ -359,18 +378,21 @@ def merge_traffic(
         p99=tuple(_quantile(histogram, 0.99) for histogram in latencies),
         phases={
             name: _summarize_period(
-                spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(hung[begin:end])
+                spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(is_hung_by_span[begin:end])
             )
             for name, (begin, end) in periods.items()
         },
-        hung=tuple(index for index, is_hung in enumerate(hung) if is_hung),
+        hung=tuple(index for index, is_hung in enumerate(is_hung_by_span) if is_hung),
     )
 
 
-def _ignore_short_hangs(hung: Iterable[bool], step_ms: int) -> list[bool]:
-    """Clear the flags of hangs that are too short to matter. With little traffic, any request may wait alone."""
+def _ignore_short_hangs(is_hung_by_span: Iterable[bool], step_ms: int) -> list[bool]:
+    """Clear the flag of each span that belongs to a hang too short to matter.
+
+    With little traffic, a single slow request is enough to make a span look hung.
+    """
     flags: list[bool] = []
-    for is_hung, consecutive in groupby(hung):
+    for is_hung, consecutive in groupby(is_hung_by_span):
         count = len(list(consecutive))
         flags += [is_hung and count * step_ms >= 1000 * limits.LATE_REQUEST_SECONDS] * count
     return flags
@@ -397,8 +419,8 @@ def _summarize_period(
     )
 
 
-def _quantile(latencies: LogHistogram, q: float) -> float | None:
-    return round(latencies.quantile(q), 3) if latencies.counts else None
+def _quantile(latencies: LogHistogram, fraction: float) -> float | None:
+    return round(latencies.quantile(fraction), 3) if latencies.counts else None
 
 
 def merge_probes(
@@ -417,18 +439,18 @@ def merge_probes(
 
 def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, RecordedProbe]) -> ReportedProbe:
     states: list[ProbeState | None] = []
-    total = 0
-    bad = 0
-    unknown = 0
+    request_count = 0
+    bad_count = 0
+    unknown_count = 0
     spans_to_hold = 0  # Repeat a result in the following spans until the probe's next sample is due.
     sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
     for span in (span for recorded in by_node.values() for span in recorded.spans if span.span_index < spans.count):
         counts, span_unknown = sums[span.span_index]
         sums[span.span_index] = _add_counts(counts, span.counts), span_unknown + span.unknown
     for counts, span_unknown in sums:
-        total += max((pair[0] for pair in counts), default=0)
-        bad += max((pair[1] for pair in counts), default=0)
-        unknown += span_unknown
+        request_count += max((requests for requests, _ in counts), default=0)
+        bad_count += max((bad_requests for _, bad_requests in counts), default=0)
+        unknown_count += span_unknown
         state = _span_state(probe, counts, span_unknown, spans.step_ms / 1000)
         if state is not None:
             spans_to_hold = int(probe.interval_seconds * 1000) // spans.step_ms
@@ -445,17 +467,19 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
     detected_ms = min(
         (recorded.detected_ms for recorded in by_node.values() if recorded.detected_ms is not None), default=None
     )
-    return ReportedProbe(probe.name, probe.type, total, bad, unknown, detected_ms, tuple(states), tuple(failures))
+    return ReportedProbe(
+        probe.name, probe.type, request_count, bad_count, unknown_count, detected_ms, tuple(states), tuple(failures)
+    )
 
 
-def _span_state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: float) -> ProbeState | None:
+def _span_state(probe: ResolvedProbe, counts: _Counts, unknown_count: int, seconds: float) -> ProbeState | None:
     if probe.type == traffic.PROBE.type:
         if not any(total for total, _ in counts):
             return None
         return ProbeState.OK if _meets_objectives(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
     if any(bad for _, bad in counts):
         return ProbeState.BAD
-    if unknown:
+    if unknown_count:
         return ProbeState.UNKNOWN
     return ProbeState.OK if counts else None
 
@@ -463,7 +487,7 @@ def _span_state(probe: ResolvedProbe, counts: _Counts, unknown: int, seconds: fl
 def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
     """Return whether one span, taken alone, meets every objective.
 
-    This only colors a chart. The leader evaluates all spans together.
+    The result only decides the span's color in a chart. For the verdict, the leader evaluates all spans together.
     """
     expect = probe.expect
     max_slow_share = None if expect.latency is None else 1 - expect.latency.for_share
@@ -471,4 +495,7 @@ def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> b
     if any(bad > share * total for (total, bad), share in zip(counts, max_shares, strict=False)):
         return False
     min_rate = expect.requests_per_second_above
-    return min_rate is None or counts[-1][0] - counts[-1][1] > min_rate * seconds
+    if min_rate is None:
+        return True
+    requests, bad_requests = counts[-1]  # The throughput objective is the last one.
+    return requests - bad_requests > min_rate * seconds

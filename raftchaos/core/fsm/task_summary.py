@@ -1,7 +1,12 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
-A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If it is larger, details are dropped in the fixed order
-of `TRIM_STEPS`, and the summary records which ones. The number of nodes with each outcome is always kept.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *effects* of a fault are counters
+of what it did. An *exploration* is a task that tries *candidate* faults to find *weak spots*: minimal sets of faults
+that break a service.
+
+A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If the full summary is larger, details are dropped in
+the fixed order of `TRIM_STEPS`, and the summary lists the dropped details. The number of nodes with each outcome is
+always kept.
 """
 
 from __future__ import annotations
@@ -37,6 +42,7 @@ _MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body o
 _SHORT_REASON_BYTES: Final = 300  # At this size, all reasons of an evaluation fit into a summary.
 _SHORT_STEP_NAME_BYTES: Final = 24
 _MAX_EFFECT_COUNT: Final = 2**63 - 1
+_MAP_HEADER_MARGIN_BYTES: Final = 8  # The header of an encoded map grows with the number of its items.
 HASH_BYTES: Final = 8
 """The length to which the hashes of task IDs and experiments are truncated."""
 _WORST_FIRST: Final = (
@@ -75,6 +81,7 @@ class FinishedNode(Record, frozen=True, omit_defaults=True):
     """The worst status of the node's runs; see `worst_status`."""
     reason: str = ""
     runs: Count = 0
+    """The number of runs on the node."""
     affected_count: Count = 0
     """The number of requests, connections, packets or processes that the faults affected on the node."""
     effects: Effect = field(default_factory=dict)
@@ -121,7 +128,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The services that the task's faults affected."""
     runs: tuple[FinishedRun, ...] = ()
     recovering_ms: Count = 0
-    """The time at which the last fault was reverted, or 0 if recovery was not observed."""
+    """The time at which the last fault was reverted, or 0 if the task did not wait for the service to recover."""
     evaluation: Evaluation = Evaluation()
     """The leader's evaluation of the service."""
     approved_by: str = ""
@@ -198,6 +205,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         evaluation=evaluation,
         approved_by=task.approved_by,
         exploration=orchestration.explore,
+        # Two fields of the findings matter only while an exploration runs: its saved state and its active global fault.
         findings=replace(task.exploration_progress.findings, memory=b"", turn=None),
     )
 
@@ -228,6 +236,8 @@ def _summarize_step(progress: Progress, index: int) -> FinishedStep:
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if run.id.step == index]
     fault_indexes = range(len(step.faults))
+    is_exploration_step = step.faults[0].type == EXPLORE
+    parameters = () if is_exploration_step else tuple(_truncate_parameters(fault.parameters) for fault in step.faults)
     return FinishedStep(
         index=index,
         name=step.name,
@@ -238,9 +248,7 @@ def _summarize_step(progress: Progress, index: int) -> FinishedStep:
             _merge_effects([run.effects[fault_index] for run in runs if fault_index < len(run.effects)])
             for fault_index in fault_indexes
         ),
-        parameters=()
-        if step.faults[0].type == EXPLORE
-        else tuple(_truncate_parameters(fault.parameters) for fault in step.faults),
+        parameters=parameters,
         pods=tuple(map(str, step.pods)),
     )
 
@@ -288,6 +296,7 @@ def _merge_effects(effects: list[Effect]) -> Effect:
     for effect in effects:
         for name in sorted(effect):
             previous = total.get(name, 0)
+            # The time for which a target was unavailable is a maximum. All other counters are sums.
             if name == AWAY_MS_COUNTER:
                 total[name] = max(previous, effect[name])
             else:
@@ -331,12 +340,14 @@ def _drop_fault_set_results(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_other_candidates(task: FinishedTask) -> FinishedTask:
+    """Keep only the candidate faults that the weak spots refer to."""
     assert task.exploration is not None
     exploration, findings = retention.truncate_findings(task.exploration, task.findings, len(task.findings.weak_spots))
     return replace(task, exploration=exploration, findings=findings)
 
 
 def _drop_paired_test_counts(task: FinishedTask) -> FinishedTask:
+    """Drop the request counts that confirmed each weak spot, and all but the first of its endpoints."""
     spots = tuple(replace(spot, arms=(), endpoints=spot.endpoints[:1]) for spot in task.findings.weak_spots)
     return replace(task, findings=replace(task.findings, weak_spots=spots))
 
@@ -396,7 +407,7 @@ def _limit_nodes(task: FinishedTask) -> FinishedTask:
     """Keep as many nodes as fit, preferring those that did not succeed."""
     nodes = task.nodes
     by_priority = sorted(nodes, key=lambda name: (nodes[name].outcome in {*_SUCCESS_STATUSES, NOT_REACHED}, name))
-    size_bytes = len(pack(replace(task, nodes={}))) + 8
+    size_bytes = len(pack(replace(task, nodes={}))) + _MAP_HEADER_MARGIN_BYTES
     retained: dict[str, FinishedNode] = {}
     for name in by_priority:
         size_bytes += len(pack({name: nodes[name]}))
@@ -423,7 +434,11 @@ TRIM_STEPS: Final = (
     _TrimStep("steps", _limit_steps),
     _TrimStep("nodes", _limit_nodes),
 )
-"""The order in which an oversized summary drops details."""
+"""The order in which an oversized summary drops details.
+
+The names are stored in `FinishedTask.omitted_details`. "cells" are the results of the fault sets that were tried, and
+"duels" are the request counts that confirmed each weak spot.
+"""
 
 
 def _encode_within_limit(task: FinishedTask) -> bytes:

@@ -1,8 +1,10 @@
 """The version gate for rolling upgrades: a peer proposes only commands that every node knows.
 
 A peer that encounters a command from a later release has to exit (see `commands.UnknownCommandError`). A newer peer
-therefore holds back new commands until the registry shows that all nodes have been upgraded. The gate only limits
-proposals. If an old peer returns or joins afterward, that peer exits, but its state never diverges.
+therefore holds back new commands until the node registry shows that all nodes have been upgraded.
+
+The gate only limits proposals. If a peer with an old release returns or joins after a new command has been committed,
+that peer exits. Its state never diverges.
 """
 
 from __future__ import annotations
@@ -26,16 +28,16 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
     Raises:
         Refused: If a node runs a release that is too old.
     """
-    kind = commands.kind_of(command)
-    if kind.since == commands.FIRST_RELEASE:
+    command_type = commands.kind_of(command)
+    if command_type.since == commands.FIRST_RELEASE:
         return
     outdated_nodes = sorted(
-        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(kind.since)
+        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(command_type.since)
     )
     if outdated_nodes:
         raise Refused(
-            f"{kind.kind} needs release {kind.since}; these nodes run an older one, or have not reported theirs yet: "
-            f"{join_names(outdated_nodes)}",
+            f"{command_type.kind} needs release {command_type.since}; these nodes run an older one, "
+            f"or have not reported theirs yet: {join_names(outdated_nodes)}",
             hint="upgrade them first (`raftchaos node list -o json` shows the version of each), "
             "or use `raftchaos node remove` for a node that is permanently gone",
         )

@@ -1,16 +1,17 @@
-"""The leader's side of the lease protocol: a failure detector with fencing, valid for one term.
+"""The leader's side of the lease protocol: a failure detector with fencing, valid for one Raft term.
 
-A *lease* is the time until which a node may keep faults active. The node renews it with a *ping*, which the leader
+A *lease* is the time until which a node may keep faults active. The node renews its lease with a *ping*. The leader
 answers with a *pong* after a *confirmation round*, in which a quorum confirms the leadership. An *incarnation* is one
-start of a node.
+start of a node. A *run* is one step of an experiment on one node, and is *live* while its faults may be active.
 
-The leader does not store when leases end. It only records the arrival of each node's last answerable ping. The node's
-lease ends at most `limits.LEASE_SECONDS` after that ping was sent, so its faults are certain to be reverted
-`limits.NODE_FAILURE_TIMEOUT` after the arrival. Once a `NodeFailed` has been issued for a node, the node is *fenced*:
-no ping of that incarnation is answered until the node itself has applied that command.
+The leader does not store when leases end. It only records when each node's last *answerable* ping arrived, that is, the
+last ping that could earn a pong. The node's lease ends at most `limits.LEASE_SECONDS` after that ping was sent. The
+node's faults are therefore certain to be reverted `limits.NODE_FAILURE_TIMEOUT` seconds after the ping arrived. The
+leader then issues the command `NodeFailed`, and the node is *fenced*: its pings are not answered until the node itself
+has applied the command.
 
-A new leader needs no earlier state. Every ping that its predecessors answered was sent before its election, so it
-counts the failure timeout from the election. All times are in seconds of the leader's boot clock.
+A new leader needs no earlier state. Every ping that an earlier leader answered was sent before the latest election, so
+the new leader counts the failure timeout from that election. All times are in seconds of the leader's boot clock.
 """
 
 from __future__ import annotations
@@ -57,7 +58,9 @@ class Ping(PeerMessage, frozen=True):
     name: str
     incarnation: Count
     directory: str
+    """The ID of the node's data directory."""
     seq: Count
+    """The sequence number of the ping."""
     applied_index: Count
     """The Raft index that the node has applied."""
     newest_pong: Count
@@ -99,8 +102,12 @@ class _NodeMonitor:
     pong_acknowledged_at: float
     """When a ping last acknowledged a new pong, or initially when the first ping arrived."""
     newest_pong: int = 0
+    """The sequence number of the newest pong that the node has acknowledged."""
     waiting_seq: int = 0
-    """The newest ping that no round has taken yet, or 0. Older pings are dropped, since they give shorter leases."""
+    """The sequence number of the newest ping that waits for a confirmation round, or 0.
+
+    Older pings are dropped, because they would give shorter leases.
+    """
     fenced: bool = False
     stalled: bool = False
     knows_of_failure: bool = False
@@ -108,8 +115,9 @@ class _NodeMonitor:
     has_pinged: bool = False
     health_problems: tuple[str, ...] = ()
     reverting: frozenset[str] = frozenset()
+    """The IDs of the runs whose faults the node is still trying to revert."""
     health_proposed_at: float = float("-inf")
-    """When a change of its health was last proposed."""
+    """The time at which the leader last proposed a change of the node's health."""
 
 
 class LeaderLeases:
@@ -120,7 +128,7 @@ class LeaderLeases:
         self.term = term
         self._elected_at = elected_at
         self._monitors: dict[str, _NodeMonitor] = {}
-        # Each live run is stored with the time from `_status_since`.
+        # Each live run is stored with the time at which it became live or began reverting (see `_status_since`).
         self._live_runs: dict[RunId, tuple[Run, float]] = {}
         self._last_state: ClusterState | None = None
 
@@ -169,7 +177,7 @@ class LeaderLeases:
         return any(monitor.waiting_seq for monitor in self._monitors.values())
 
     def take_waiting(self) -> list[WaitingPing]:
-        """Remove and return the pings that the round starting now will confirm."""
+        """Remove and return the waiting pings, for a confirmation round that starts now."""
         pings = []
         for name, monitor in sorted(self._monitors.items()):
             if monitor.waiting_seq:
@@ -182,10 +190,10 @@ class LeaderLeases:
         return [ping for ping in pings if self._may_answer(ping, state.nodes.get(ping.name))]
 
     def due_commands(self, now: float, state: ClusterState) -> list[Command]:
-        """Return the changes of node status to propose now, ordered by node name.
+        """Return the commands that change a node's status and should be proposed now, ordered by node name.
 
-        Each node that is reported as failed is fenced immediately, so the caller may propose the command late,
-        repeatedly or never. A change is returned again until it has been applied.
+        A node is fenced as soon as its `NodeFailed` is returned. It is therefore safe to propose that command late,
+        repeatedly or never. Each command is returned again by later calls until it has been applied.
         """
         self.observe(now, state)
         self._mark_hanging_nodes(now)
@@ -197,9 +205,10 @@ class LeaderLeases:
         return commands
 
     def is_quiet_until(self, until: float, state: ClusterState) -> bool:
-        """Return whether no command can become due before `until`, unless a failed or unhealthy node pings.
+        """Return whether no command can become due before `until`.
 
-        Call this after `due_commands`, with the same state.
+        A ping from a failed or unhealthy node invalidates the answer. Call this after `due_commands`, with the same
+        state.
         """
         for name, monitor in self._monitors.items():
             status = state.nodes[name].status
@@ -227,7 +236,7 @@ class LeaderLeases:
         return _NodeMonitor(node.incarnation, node.data_directory_id, answerable_at=now, pong_acknowledged_at=now)
 
     def _status_since(self, now: float, run: Run) -> float:
-        """Return when this leader first saw a run as live or, once the run is reverting, as reverting."""
+        """Return when this leader first saw the run live or, if the run is reverting, first saw it reverting."""
         previous, since = self._live_runs.get(run.id, (run, now))
         began_reverting = run.status is RunStatus.REVERTING and previous.status is not RunStatus.REVERTING
         return now if began_reverting else since
@@ -245,10 +254,11 @@ class LeaderLeases:
             monitor.stalled = True
 
     def _mark_hanging_nodes(self, now: float) -> None:
-        """Mark the nodes that ping but do not end their runs as stalled, so that their leases expire.
+        """Mark as stalled each node that keeps pinging but does not end its runs, so that its lease expires.
 
-        A node that is still trying to revert gets extra time to report that the revert failed. If the node were
-        declared failed earlier, its run would count as interrupted while the fault is still active.
+        A node that is still trying to revert a fault gets extra time to report that the revert failed. If the node were
+        declared failed before that report, its run would count as merely interrupted although the fault is still
+        active.
         """
         for run, since in self._live_runs.values():
             monitor = self._monitors.get(run.node)
@@ -276,8 +286,13 @@ class LeaderLeases:
             monitor.waiting_seq = 0
             return NodeFailed(self.term, node.name, node.incarnation)
         logged_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
-        debounced = now - monitor.health_proposed_at >= _HEALTH_DEBOUNCE_SECONDS
-        if monitor.has_pinged and not monitor.stalled and monitor.health_problems != logged_problems and debounced:
+        debounce_elapsed = now - monitor.health_proposed_at >= _HEALTH_DEBOUNCE_SECONDS
+        if (
+            monitor.has_pinged
+            and not monitor.stalled
+            and monitor.health_problems != logged_problems
+            and debounce_elapsed
+        ):
             monitor.health_proposed_at = now
             return NodeDegraded(self.term, node.name, node.incarnation, list(monitor.health_problems))
         return None
@@ -285,6 +300,5 @@ class LeaderLeases:
 
 def _normalize_reasons(problems: Sequence[str]) -> tuple[str, ...]:
     """Return health problems in the form that the replicated state stores, so that the two can be compared."""
-    return tuple(sorted({clip(reason, limits.MAX_DEGRADED_REASON_BYTES) for reason in problems}))[
-        : limits.MAX_DEGRADED_REASONS
-    ]
+    clipped_problems = {clip(problem, limits.MAX_DEGRADED_REASON_BYTES) for problem in problems}
+    return tuple(sorted(clipped_problems))[: limits.MAX_DEGRADED_REASONS]

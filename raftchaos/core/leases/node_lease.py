@@ -1,10 +1,11 @@
 """The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
 A *lease* is the time until which the node may keep faults active. The node sends *pings* to the leader and records when
-it sent each. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived, so no leader may
-declare the node failed until the ping is `limits.NODE_FAILURE_TIMEOUT` old. The node may therefore keep faults active
-until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` to revert them. All times are in
-seconds of this machine's boot clock, and are never compared with the clock of another machine.
+it sent each one. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived. No leader
+may declare the node failed until that ping is `limits.NODE_FAILURE_TIMEOUT` seconds old. The node may therefore keep
+faults active until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` seconds to revert them.
+
+All times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """
 
 from __future__ import annotations
@@ -22,23 +23,25 @@ class LeaseChange:
     renewed: bool = False
     """Whether the lease was extended, or a new one began."""
     expired_epoch: int | None = None
-    """The epoch of a lease that has expired. Everything started under it must end, and is never resumed."""
+    """The epoch (number) of a lease that has just expired. Faults started under that lease must end for good."""
 
 
 UNCHANGED = LeaseChange()
 
 
 class _PendingPong(NamedTuple):
+    """A pong that takes effect once the node has applied the log up to `commit_index`."""
+
     ping_sent_at: float
     commit_index: int
 
 
 class NodeLease:
-    """The lease of one incarnation of a node.
+    """The lease of a node, from one start of its process until the process exits.
 
-    An *epoch* is one uninterrupted lease. It begins when a pong takes effect while no lease is valid, and ends when the
-    lease expires. Nothing that was granted or started in an epoch may outlive it, so every action records its epoch.
-    Epochs count from 1, and 0 means that there has never been a lease.
+    An *epoch* is one uninterrupted lease. An epoch begins when a pong takes effect while no lease is valid, and ends
+    when the lease expires. No fault may outlive the epoch in which it was permitted or started, so callers record the
+    epoch with every action. Epochs count from 1, and 0 means that there has never been a lease.
     """
 
     def __init__(self) -> None:
@@ -63,7 +66,7 @@ class NodeLease:
 
     @property
     def newest_pong(self) -> int:
-        """The highest sequence number that was answered. The next ping carries it, to show that pongs arrive."""
+        """The highest sequence number of any pong. The next ping carries it, to show the leader that pongs arrive."""
         return self._newest_pong
 
     def is_valid(self, now: float) -> bool:
@@ -71,18 +74,18 @@ class NodeLease:
         return self._epoch_is_open and now < self._end
 
     def ping(self, now: float) -> int:
-        """Record a new ping and return its number. Only the last `limits.MAX_OPEN_PINGS` can be answered."""
+        """Record a new ping and return its sequence number. Only the last `limits.MAX_OPEN_PINGS` are remembered."""
         self._seq += 1
         self._ping_sent_at[self._seq] = now
         self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
-        """Process a leader's answer to the ping `seq`, which takes effect once `commit_index` has been applied.
+        """Process the pong for the ping `seq`. The pong takes effect once `commit_index` has been applied.
 
-        An answer to any remembered ping counts, because on a slow link the newest one is always still in flight. The
-        leader's term does not matter either: a deposed leader's pong was confirmed by a quorum before the next
-        election, and the new leader waits for a whole lease after that election.
+        A pong for any remembered ping counts, because on a slow link the newest ping is always still in flight. The
+        leader's term does not matter either. A quorum confirmed a deposed leader's pong before the next election, and
+        the new leader waits for the length of a whole lease after that election.
         """
         sent_at = self._ping_sent_at.get(seq)
         if sent_at is None:
@@ -93,9 +96,10 @@ class NodeLease:
         return self._take_effect(now)
 
     def on_applied(self, applied_index: int, now: float) -> LeaseChange:
-        """Record the node's applied index, and let the pongs that waited for it take effect.
+        """Record the node's applied index, and let the pongs that waited for that index take effect.
 
-        A node that lags behind the leader's commit index may have missed a halt, and must not renew its lease.
+        A node that lags behind the leader's commit index may have missed an emergency stop, and so must not renew its
+        lease.
         """
         self._applied_index = max(self._applied_index, applied_index)
         return self._take_effect(now)
@@ -108,7 +112,10 @@ class NodeLease:
         return UNCHANGED
 
     def _take_effect(self, now: float) -> LeaseChange:
-        """Renew the lease with the newest pong whose commit index is applied. An expired lease is never extended."""
+        """Renew the lease with the newest pong whose commit index has been applied.
+
+        An expired lease is never extended. A new epoch begins instead.
+        """
         expired_epoch = self.check(now).expired_epoch
         ping_times = [pong.ping_sent_at for pong in self._pending_pongs if pong.commit_index <= self._applied_index]
         if not ping_times:

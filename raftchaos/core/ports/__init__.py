@@ -4,9 +4,10 @@ The components (API, agent, telemetry, faults, proxy and consensus) never import
 in the sense of "ports and adapters": a `Protocol` or a plain data class that is defined here. `raftchaos.peer` connects
 the ports to their implementations, and tests connect them to in-memory fakes.
 
-- `components` has the ports for the replicated log, the lease, the data plane and the fault executor.
+- `components` has the ports for the replicated log, the *lease* (the time until which faults may stay active), the
+  *data plane* (the process that runs the proxies) and the fault executor.
 - `api_backend` has everything that the HTTP API needs from its peer.
 - `toxiproxy` has what the toxiproxy-compatible API needs.
 - `proxy_spec` describes the proxies and faults that the main process sends to the data plane.
-- `analyst_report` describes what the analyst reports to the main process.
+- `analyst_report` describes what the *analyst* (the process that detects anomalies) reports to the main process.
 """

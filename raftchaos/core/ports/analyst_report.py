@@ -22,8 +22,10 @@ TOO_FEW_MINUTES: Final = "tooFewMinutes"
 TOO_MANY_GAPS: Final = "gaps"
 MODEL_FIT_FAILED: Final = "model"
 FORECAST_FAILURE_REASONS: Final = (TOO_FEW_MINUTES, TOO_MANY_GAPS, MODEL_FIT_FAILED)
-"""The reasons for a failed forecast: too few minutes without faults were recorded, the series has too many gaps, or one
-of the candidate models could not be fitted and was skipped.
+"""The reasons why a forecast can fail.
+
+In order: too few minutes without faults were recorded; the series has too many gaps; one of the candidate models could
+not be fitted and was skipped.
 """
 
 
@@ -44,7 +46,10 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The analyst's periodic report. A value of NaN means unknown."""
 
     anomalies: tuple[tuple[str, str, bool, int], ...] = ()
-    """The number of incidents since the analyst started, as (type, severity, explained by a fault, count)."""
+    """The incidents since the analyst started, counted by group.
+
+    Each item is (type, severity, whether a fault explains the incidents, number of incidents).
+    """
     max_severity: float = math.nan
     """The highest severity among the open incidents, from 0 to 1."""
     max_unexpected_severity: float = math.nan
@@ -58,11 +63,11 @@ class AnalystReport(Record, frozen=True, tag=True):
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan
-    """The median error ratio of the newest insights whose outcome is known."""
+    """The median error ratio of the newest insights that can already be compared with the actual value."""
     forecast_coverage: float = math.nan
-    """Among the insights with a known outcome, the fraction whose prediction interval contained the outcome."""
+    """The fraction of insights whose prediction interval contained the actual value, among those that are due."""
     due_insights: dict[str, Insight] = field(default_factory=dict)
-    """The newest insight whose outcome is known, by metric."""
+    """For each metric, the newest insight that is due: its forecast time has passed and the actual value is known."""
     pending_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest insight that is not yet due, by metric."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
@@ -72,4 +77,4 @@ class AnalystReport(Record, frozen=True, tag=True):
     dropped_events: dict[str, int] = field(default_factory=dict)
     """The number of dropped events, by reason."""
     detection_delays: list[int] = field(default_factory=list)
-    """A packed `LogHistogram` of the milliseconds from the start of a fault to the incident that the fault caused."""
+    """A packed `LogHistogram` of the delays, in milliseconds, from the start of a fault to the resulting incident."""

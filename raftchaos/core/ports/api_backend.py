@@ -1,11 +1,16 @@
 """The backend interface of the HTTP API: everything that the API needs from its peer.
 
-The peer implements `PeerServices` on top of the replica, the replicated state, the agent and the proxies. The API and
-its tests know nothing else about a peer. All methods are called from the event loop's thread. Properties and
-synchronous methods are cheap, do no I/O and never raise. Coroutines raise only subclasses of `RaftchaosError`.
+The peer implements `PeerServices`. The API and its tests know nothing else about a peer. All methods are called from
+the event loop's thread. Properties and synchronous methods are cheap, do no I/O and never raise. Coroutines raise only
+subclasses of `RaftchaosError`.
 
 The module also defines the data classes that these methods exchange, and the functions that turn a refused or failed
 write into an error.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
+faults. The *undo journal* is the file that records how to revert each fault, and a *lease* is the time until which a
+node may keep faults active. A *clustered upstream* is a service with several servers, each of which needs its own
+proxy.
 """
 
 from __future__ import annotations
@@ -79,7 +84,7 @@ class EventGap:
 
 @dataclass(frozen=True, slots=True)
 class DriftReport:
-    """The result of comparing this peer's active faults with its undo journal (the record of how to revert each)."""
+    """The result of comparing this peer's active faults with its undo journal."""
 
     observed: tuple[ObservedFault, ...] = ()
     mismatches: tuple[str, ...] = ()
@@ -90,7 +95,7 @@ class DriftReport:
 
 @dataclass(frozen=True, slots=True)
 class ProxyRecord:
-    """A proxy of this node. `stats` counts since the proxy process started, and is None while it is down."""
+    """A proxy of this node."""
 
     name: str
     listen: str
@@ -98,8 +103,12 @@ class ProxyRecord:
     upstream: str
     """The `HOST:PORT` that the proxy forwards to."""
     stats: ProxyStatistics | None
+    """The traffic counters since the proxy process started, or None while that process is down."""
     certificate: str = ""
-    """The path of the certificate with which the proxy terminates TLS, `auto`, or empty if it does not."""
+    """The path of the certificate with which the proxy terminates TLS.
+
+    It is `auto` if the peer generates the certificate, and empty if the proxy does not terminate TLS.
+    """
     generated_certificate: str = ""
     """The certificate that the peer generated for `auto`, in PEM format."""
     toxiproxy_name: str = ""
@@ -107,9 +116,10 @@ class ProxyRecord:
     cluster_ports: str = ""
     """For a clustered upstream, the port range (`HOST:FIRST-LAST`) for the proxies of its servers. Otherwise empty."""
     bootstrap_proxy: str = ""
-    """For the proxy of one server of a clustered upstream, the name of the proxy whose `cluster` range it belongs to.
+    """For a proxy of one server of a clustered upstream, the name of the proxy that clients contact first.
 
-    Such a proxy's `upstream` is empty until a server is assigned to it.
+    That proxy's `cluster_ports` contains this proxy's port. This proxy's `upstream` is empty until a server is assigned
+    to it.
     """
     problems: tuple[str, ...] = ()
     """The reasons why clients of a clustered upstream may bypass the proxies."""
@@ -197,7 +207,7 @@ class AccessServices(Protocol):
 
 
 class AnalystServices(Protocol):
-    """The peer's analyst process, which answers analytics queries."""
+    """The peer's analyst: the child process that records metrics and answers analytics queries."""
 
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
@@ -368,7 +378,7 @@ class PeerServices(Protocol):
         ...
 
     async def read_barrier(self) -> int:
-        """Wait until this peer has applied everything that was committed before the call, and return that index.
+        """Wait until this peer has applied everything that was committed before the call, and return the log index.
 
         Raises:
             NoQuorum: If no leader confirms the index in time.
@@ -380,7 +390,10 @@ class PeerServices(Protocol):
         ...
 
     async def read_audit_trail(self, after: int | None, limit: int) -> Sequence[AuditLine]:
-        """Return up to `limit` audit records, oldest first: those after the index `after`, or else the newest."""
+        """Return up to `limit` audit records, oldest first.
+
+        The records are those that follow the log index `after`, or the newest ones if `after` is None.
+        """
         ...
 
     def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
@@ -402,7 +415,9 @@ class PeerServices(Protocol):
     # Tasks
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """Return the experiment with the Kubernetes pods that its rules select now, or unchanged if it targets nodes.
+        """Return the experiment with the Kubernetes pods that its rules select now.
+
+        An experiment that targets nodes instead of pods is returned unchanged.
 
         Raises:
             Refused: If no pod may be targeted, or this peer cannot look up pods.
@@ -536,19 +551,26 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
 def no_quorum_message(status: ReplicaStatus) -> str:
     """Return the error message for a write that found no quorum, which names the missing peers."""
     quorum = status.quorum
-    voters = len(quorum.voters)
-    reachable = len(quorum.reachable)
+    voter_count = len(quorum.voters)
+    reachable_count = len(quorum.reachable)
     if quorum.has_quorum and status.leader is not None:
         return f"the leader {status.leader} is known but did not respond in time: a disk or a peer may be slow"
     if quorum.has_quorum:
-        return f"no leader: {reachable} of {voters} voting peers are reachable, and an election is running"
-    missing = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
+        return f"no leader: {reachable_count} of {voter_count} voting peers are reachable, and an election is running"
+    missing_phrase = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
     if quorum.recovering:
-        restored = f"{', '.join(quorum.recovering)} {'was' if len(quorum.recovering) == 1 else 'were'} restored"
-        if needs_new_cluster(voters, len(quorum.recovering)):
-            return f"no quorum: {restored} from a backup, and the other voters have no majority"
-        return f"no quorum: {restored} from a backup and cannot vote until a leader is elected; {missing} for that"
-    return f"no quorum: {missing} for a majority of the {voters} voters (not reachable: {_unreachable_voters(status)})"
+        verb = "was" if len(quorum.recovering) == 1 else "were"
+        restored_phrase = f"{', '.join(quorum.recovering)} {verb} restored"
+        if needs_new_cluster(voter_count, len(quorum.recovering)):
+            return f"no quorum: {restored_phrase} from a backup, and the other voters have no majority"
+        return (
+            f"no quorum: {restored_phrase} from a backup and cannot vote until a leader is elected; "
+            f"{missing_phrase} for that election"
+        )
+    return (
+        f"no quorum: {missing_phrase} for a majority of the {voter_count} voters "
+        f"(not reachable: {_unreachable_voters(status)})"
+    )
 
 
 def no_quorum_hint(status: ReplicaStatus) -> Hint:

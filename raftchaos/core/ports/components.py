@@ -6,7 +6,8 @@ defined here instead. The replicated log and the data plane's control interface 
 
 The *data plane* is the process that runs the proxies. A *lease* is the time until which faults may stay active. The
 *undo journal* is the file that records how to revert each fault, and the *reaper* is the watchdog process that reverts
-all faults if the main process dies or the lease expires. A *run* is one step of a task on this node.
+all faults if the main process dies or the lease expires. A *task* is an accepted experiment, and a *run* is one step of
+a task on this node. The *effects* of a fault are counters of what it did.
 """
 
 from __future__ import annotations
@@ -37,8 +38,8 @@ class CommittedEntry(NamedTuple):
     wall_ms: int
     """The time at which the leader appended the entry, in milliseconds since the Unix epoch.
 
-    The time may be earlier than the previous entry's. In that case the state machine uses the previous entry's time,
-    unless all tasks have finished.
+    The time may be earlier than that of the previous entry. While any task is unfinished, the state machine then uses
+    the previous entry's time instead.
     """
     command: bytes
     """The command, as encoded by `raftchaos.core.fsm.commands.encode`."""
@@ -155,8 +156,8 @@ class ReplicatedLog(Protocol):
     async def confirm_leadership(self, *, timeout: float) -> int:
         """Confirm with a majority that this peer still leads, and return the commit index.
 
-        The voters must answer, in this leader's term, a message that was sent after this call. Concurrent callers share
-        one round of messages.
+        The leader sends a new message after this call, and a majority of voters must answer it in the current term.
+        Concurrent callers share one round of messages.
 
         Raises:
             NoQuorum: If the leadership cannot be confirmed.
@@ -164,7 +165,7 @@ class ReplicatedLog(Protocol):
         ...
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
-        """Send a best-effort application message to a peer, or to this one, over the Raft connection.
+        """Send a best-effort application message over the Raft connection. `peer` may be this peer's own name.
 
         Returns False if the peer is not connected. True does not guarantee delivery.
         """
@@ -195,7 +196,9 @@ class ReplicatedLog(Protocol):
         ...
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or observer. Only the leader may call this. If it removes itself, it transfers leadership."""
+        """Remove a voter or observer. Only the leader may call this. A leader that removes itself hands over
+        leadership.
+        """
         ...
 
     def replication_lag(self) -> dict[str, int]:
@@ -256,7 +259,7 @@ class ProxyControl(Protocol):
 
     @property
     def socket_path(self) -> str:
-        """The path of the control socket. Undo plans contain it, so that the reaper can connect on its own."""
+        """The path of the control socket. Undo records contain it, so that the reaper can connect on its own."""
         ...
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
@@ -267,7 +270,7 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault_spec: FaultSpec) -> None:
         """Inject a fault into a proxy, and return once it is active. The call is idempotent.
 
         If the call raises, the fault is either inactive or can be reverted with `revert`. A fault that is already
@@ -302,15 +305,18 @@ class ProxyControl(Protocol):
         """Drop the counters of a reverted fault. The call is idempotent."""
         ...
 
-    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Send new trials (`deal`) to the `explore` faults keyed `<key_prefix>@<proxy>`, and collect their report.
+    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
+        """Send new trials to the `explore` faults with the keys `<key_prefix>@<proxy>`, and return their results.
 
-        A trial is one request with a chosen set of faults. The assignment replaces the previous one. With None, the
-        previous one stays until it expires. The report covers the time since the last call, and is empty if there are
-        no such faults.
+        A *trial* is one request with a chosen set of faults. The report covers the time since the last call, and is
+        empty if there are no such faults.
+
+        Args:
+            assignment: The trials that replace the current ones. With None, the current ones stay until they expire.
 
         Raises:
-            ProxyUnavailable: The assignment may or may not have arrived, and the report may be lost.
+            ProxyUnavailable: If the data plane does not respond. The assignment may have arrived, and the report may be
+                lost.
         """
         ...
 
@@ -332,13 +338,14 @@ class ProxyControl(Protocol):
 
     @property
     def dropped_buckets(self) -> int:
-        """The number of traffic buckets that were dropped since the start because they were not taken in time."""
+        """The number of traffic buckets that were dropped because `take_buckets` was not called in time."""
         ...
 
     def take_buckets(self) -> list[bytes]:
-        """Remove and return the buffered traffic buckets, one per second and oldest first, without blocking.
+        """Remove and return the buffered traffic buckets, oldest first, without blocking.
 
-        The buffer is bounded. `raftchaos.core.stats.traffic_bucket` defines the encoding.
+        A *traffic bucket* holds the traffic statistics of one second, in the encoding of
+        `raftchaos.core.stats.traffic_bucket`. The buffer is bounded.
         """
         ...
 
@@ -354,14 +361,16 @@ class RevertResult:
     ok: bool
     """Whether all faults are reverted and the undo journal records that."""
     effects: tuple[dict[str, int], ...]
-    """The effect counters of each fault, in the step's order. Each includes `touched`, the number of things affected.
+    """The effects of each fault, in the step's order.
+
+    The counter `touched` is the number of requests, processes or resources that the fault affected.
     """
     error: str = ""
     """The reason why some faults are not reverted."""
 
 
 DryRunDetails = Sequence[Mapping[str, str]]
-"""For each step of an experiment, each node's description of the effects that the experiment leaves implicit."""
+"""For each step of an experiment, each node's description of the consequences that the step does not spell out."""
 
 
 class RunExecutor(Protocol):
@@ -378,8 +387,9 @@ class RunExecutor(Protocol):
 
     @property
     def has_reverted_leftovers(self) -> bool:
-        """Whether the faults from before the peer's last restart are reverted, so that the peer may register and
-        inject.
+        """Whether the faults from before the peer's last restart are reverted.
+
+        Until then, the peer may neither register with the cluster nor inject faults.
         """
         ...
 
@@ -394,10 +404,10 @@ class RunExecutor(Protocol):
         ...
 
     async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
-        """Describe, for each fault and target, the effects that the step does not spell out.
+        """Describe, for each fault and target, the consequences that the step does not spell out.
 
-        An example is how many bytes of which file system it would fill. The call changes nothing, and raises the same
-        errors as `resolve`.
+        An example is how many bytes a fault would write, and to which file system. The call changes nothing, and raises
+        the same errors as `resolve`.
         """
         ...
 
@@ -420,20 +430,20 @@ class RunExecutor(Protocol):
         ...
 
     def injections(self, run: str) -> tuple[tuple[str, str], ...]:
-        """Return the fault type and the target of each injection of a started run."""
+        """Return a (fault type, target) pair for each fault that a started run has injected into a target."""
         ...
 
     def early_end_reasons(self) -> Mapping[str, str]:
         """Return the active runs that have to end early, each with the reason.
 
         Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
-        not failures: with `run_reasons.REPLACED` the run continues on a new target, and with
-        `run_reasons.TARGET_RECOVERED` it is complete.
+        not failures. With `run_reasons.TARGET_REPLACED`, the run continues on a new target. With
+        `run_reasons.TARGET_RECOVERED`, the run is complete.
         """
         ...
 
     def one_shot_outcomes(self) -> dict[str, bool]:
-        """Return, for each one-shot run (such as a kill) in the undo journal, whether it is known to have taken effect.
+        """Return whether each one-shot run (such as a kill) in the undo journal is known to have taken effect.
 
         False means that the outcome is unknown: the peer may have exited between performing the action and recording
         it.
@@ -441,11 +451,13 @@ class RunExecutor(Protocol):
         ...
 
     def describe_ineffective_faults(self, run: str) -> str | None:
-        """Return a sentence that names the faults of a reverted run that had no effect, or None if all had one."""
+        """Return a sentence that names the faults without any effect in a reverted run, or None if there are none."""
         ...
 
     def reverted_runs(self) -> dict[str, tuple[dict[str, int], ...]]:
-        """Return the effects of each run that the undo journal marks as reverted, including by the reaper."""
+        """Return the effects of each run that the undo journal marks as reverted, whether by this process or the
+        reaper.
+        """
         ...
 
     def unfinished_runs(self) -> frozenset[str]:

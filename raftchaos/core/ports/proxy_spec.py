@@ -15,7 +15,7 @@ from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"
-"""The lease that the cluster grants to the node. It covers the runs of tasks."""
+"""The lease that the raftchaos cluster gives to the node. It covers the faults of experiments."""
 MAIN_LEASE: Final = "main"
 """The lease that the main process renews for as long as it runs, regardless of the cluster.
 
@@ -27,7 +27,10 @@ AUTO_CERTIFICATE: Final = "auto"
 """A certificate path that tells the peer to generate a certificate for the host of an `https://` upstream."""
 
 INNER_TLS_MODES: Final = ("starttls", "refuse")
-"""How a proxy can handle TLS within PostgreSQL and MySQL: terminate it, or tell clients that it is unavailable."""
+"""The ways to handle TLS that starts inside a PostgreSQL or MySQL connection.
+
+With `starttls`, the proxy terminates TLS. With `refuse`, it tells clients that TLS is unavailable.
+"""
 
 Text = Annotated[str, Meta(min_length=1, max_length=1024)]
 BootTime = Annotated[float, Meta(ge=0, lt=1e12)]
@@ -51,7 +54,7 @@ class TlsFiles(NamedTuple):
 
 
 class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
-    """A proxied cluster: a service whose servers announce their addresses to clients, so each needs a proxy.
+    """A proxied cluster: a service whose servers announce their addresses to clients, so each server needs a proxy.
 
     An invalid address raises `UsageError`.
     """
@@ -110,10 +113,10 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     A proxy with the number 0 forwards to `upstream`.
     """
     pod_port_group: str = ""
-    """For a transparent proxy that intercepts all of a pod's connections to one port, a name for that pod and port.
+    """The name of the proxy's group, if the proxy is transparent and intercepts all connections of a pod to one port.
 
-    Proxies with the same value form a group. A connection goes to the proxy in the group whose service the client asks
-    for.
+    All proxies for the same pod and port form a group. Each connection goes to the group's proxy for the service that
+    the client asks for.
     """
 
     def __post_init__(self) -> None:
@@ -122,17 +125,19 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
 
     @property
     def detects_pinning(self) -> bool:
-        """Whether the proxy detects clients that reject its certificate, and relays their traffic without decrypting
-        it.
-        """
-        return bool(parse_service(self.upstream)[2] and self.certificate and not self.tls)
+        """Whether the proxy detects clients that reject its certificate, and relays their traffic undecrypted."""
+        _, _, upstream_uses_tls = parse_service(self.upstream)
+        return bool(upstream_uses_tls and self.certificate and not self.tls)
 
 
 class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     """A fault on a single proxy. A fault that targets several proxies has one specification for each."""
 
     key: Text
-    """`<run id>#<index of the fault in its step>@<proxy>`."""
+    """A unique key of the form `<run ID>#<index of the fault in its step>@<proxy>`.
+
+    A *run* is one step of an experiment on one node.
+    """
     fault: Text
     """The fault's type."""
     proxy: Text

@@ -1,8 +1,9 @@
 """The interfaces through which the toxiproxy-compatible API manages a node's proxies and their faults.
 
-A fault that is injected through this API is *unmanaged*: it belongs to no task or run. It is recorded in the undo
-journal, like any other fault, and ends when the caller removes it, on a halt (emergency stop), or when the peer's main
-process exits. All methods are called from the event loop's thread, one change at a time.
+A fault that is injected through this API is *unmanaged*: it belongs to no task (accepted experiment). Like any other
+fault, it is recorded in the undo journal, the file that says how to revert each fault. An unmanaged fault ends when the
+caller removes it, on a halt (emergency stop), or when the peer's main process exits. All methods are called from the
+event loop's thread, one change at a time.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class ToxiproxyBackend(Protocol):
     """The node's proxies. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def proxies(self) -> Sequence[ProxyRecord]:
-        """Return the proxies sorted by name, without the statistics that only the data plane has."""
+        """Return the proxies sorted by name, without their statistics, which only the proxy process has."""
         ...
 
     def proxy(self, name: str) -> ProxyRecord | None:
@@ -88,7 +89,10 @@ class UnmanagedFaultBackend(Protocol):
     """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def types_and_proxies(self) -> Set[str]:
-        """Return the keys of the active faults. Faults also end on a halt, or if the main process stalls."""
+        """Return the keys of the active faults.
+
+        A key can disappear without a call to `revert`, because faults also end on a halt or if the main process stalls.
+        """
         ...
 
     async def inject(self, label: str, proxy: str, faults: Sequence[RequestedFault]) -> str:

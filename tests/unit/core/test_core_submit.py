@@ -226,7 +226,9 @@ def test_an_assigned_step_has_one_open_run() -> None:
     world.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0)]))
     assert_refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)])), "refused", "has not ended")
     world.must(c.SkipRun(1, "t/1/0/n1/1", "x"))
-    assert_refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt is 2")
+    assert_refused(
+        world.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt must have the number 2"
+    )
     world.must(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)]))
 
 
