@@ -1,16 +1,16 @@
-"""The replicated log: PySyncObj's Raft on a durable journal and an authenticated network.
+"""The replicated log: the Raft library PySyncObj, on durable storage and an authenticated network.
 
 Other packages use one class, `replica.Replica`. The terms are those of the Raft paper (Ongaro and Ousterhout, 2014)
 and of Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014):
 
 - A *voter* elects leaders and counts towards majorities. An *observer* receives the log but does not vote; PySyncObj
   calls it a read-only node. A *learner* is a peer that is catching up in order to become a member.
-- The *configuration* lists the voters and observers. The newest one in the log is in force, committed or not.
+- The *configuration* lists the voters and observers. The newest configuration in the log applies, committed or not.
 - The *journal* holds the log, the latest snapshot and the *hard state* (term and vote). An entry is *stable* once it
   has been synced to this peer's disk.
 - A *correction* checks or rewrites one of PySyncObj's messages so that the library keeps a rule of Raft that it would
   otherwise break.
-- A voter is *recovering* when its files were restored from a backup. It may have forgotten its votes and
+- A voter is *recovering* after its files were restored from a backup. Such a voter may have forgotten its votes and
   acknowledgments, so it neither votes nor counts towards a majority until it has caught up.
 
 `pysyncobj_adapter` is the only module that knows the library's private names. `raft` drives the library and holds the
@@ -23,5 +23,5 @@ from _socket import inet_ntop
 
 import pysyncobj  # noqa: F401
 
-# Importing PySyncObj replaces this function with one that works only on Windows.
+# Importing PySyncObj replaces `socket.inet_ntop` with a version that works only on Windows. Restore the original.
 socket.inet_ntop = inet_ntop

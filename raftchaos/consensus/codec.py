@@ -1,7 +1,7 @@
-"""Serialization of messages and log entries with msgpack.
+"""Serialization of Raft messages and log entries with msgpack.
 
-PySyncObj would use pickle, which lets the sender of a message run code in the receiver. This module has the two
-functions that the library calls, and takes the place of its `pickle` module.
+The Raft library PySyncObj would use pickle, which lets the sender of a message run code in the receiver. This module
+replaces the library's `pickle` module, and provides the two functions that the library calls.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pysyncobj.node import Node
 
 
 def _encode_node(value: object) -> tuple[str, str]:
-    """Write the node of a membership change as its name and address."""
+    """Encode the PySyncObj `Node` in a membership change as its name and address."""
     if isinstance(value, Node):
         return value.id, value.address
     raise TypeError(f"a {type(value).__name__} cannot be sent to another peer")
@@ -23,7 +23,7 @@ def _reject_extension(code: int, data: bytes) -> None:
     raise ValueError(f"msgpack extension type {code} is not allowed")
 
 
-# Creating a packer costs more than packing most values. Only the event loop's thread uses this one.
+# The packer is shared because creating one costs more than packing most values. Only the event loop's thread uses it.
 _PACKER: Final = msgpack.Packer(default=_encode_node)
 
 

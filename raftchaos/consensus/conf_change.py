@@ -1,4 +1,8 @@
-"""Coroutines that add or remove Raft members or transfer the leadership, and wait for the outcome."""
+"""Coroutines that add or remove Raft members or transfer the leadership, and wait for the outcome.
+
+A member is either a *voter*, or an *observer* that receives the log but does not vote. A *learner* is a peer that
+receives the log in order to catch up before it becomes a member. Timeouts are in seconds.
+"""
 
 from __future__ import annotations
 
@@ -35,15 +39,16 @@ class MembershipChanges:
     def _check_can_begin(self) -> None:
         state = self._state
         if not state.is_leader:
+            leader_phrase = f"the leader is {state.leader}" if state.leader else "no leader is known"
             raise Conflict(
-                f"{state.name} is not the leader; {state.leader or 'no known peer'} is",
+                f"{state.name} is not the leader; {leader_phrase}",
                 hint="send the request to the leader",
             )
         if self._in_progress:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
 
     async def _wait_as_leader(self, term: int, condition: Callable[[], bool]) -> None:
-        """Wait until the condition holds. Raise Conflict if the leadership ends first."""
+        """Wait until the condition holds. Raise `Conflict` if this peer stops leading in `term` first."""
         state = self._state
         while state.leads_in(term) and not condition():
             await self._waiters.until(lambda: not state.leads_in(term) or condition())
@@ -77,6 +82,7 @@ class MembershipChanges:
         await self._add(MemberChange(OBSERVER_CHANGE, "add", name, address), existing_address, timeout)
 
     async def _add(self, change: MemberChange, existing_address: str | None, timeout: float) -> None:
+        """Let a new member catch up as a learner, then append the change and wait until it is applied."""
         name = change.name
         self._check_can_begin()
         parse_address(change.address)
@@ -129,7 +135,7 @@ class MembershipChanges:
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_as_leader(term, lambda: self._node.leader.can_change_members)
-                if name in state.configuration:  # It may have asked to leave in the meantime.
+                if name in state.configuration:  # The member may have asked to leave in the meantime.
                     index = self._queue_removal(name)
                     await self._wait_until_applied(term, index)
         except TimeoutError:
@@ -140,14 +146,19 @@ class MembershipChanges:
             self._in_progress = False
 
     def _queue_removal(self, name: str) -> int:
-        """Queue a removal and return its log index. Raise Refused if the remaining voters could not commit it."""
+        """Queue a removal and return its log index.
+
+        Raises:
+            Refused: Too few of the remaining voters are reachable to commit the removal.
+        """
         configuration = self._state.configuration
-        remaining = len(configuration.voters) - 1
-        available = len(self._state.available_voters() - {name})
-        needed = remaining // 2 + 1
-        if name in configuration.voters and available < needed:
+        remaining_voters = len(configuration.voters) - 1
+        reachable_voters = len(self._state.available_voters() - {name})
+        majority = remaining_voters // 2 + 1
+        if name in configuration.voters and reachable_voters < majority:
             raise Refused(
-                f"without {name} only {available} of {remaining} voters would be reachable, but {needed} are needed",
+                f"without {name} only {reachable_voters} of {remaining_voters} voters would be reachable, "
+                f"but {majority} are needed",
                 hint="start the other peers first, or add new ones",
             )
         return self._node.leader.change_members(configuration.removal_of(name))
@@ -173,7 +184,7 @@ class MembershipChanges:
             raise OutcomeUnknown(f"the removal of {state.name} was requested, but not confirmed within {timeout:g} s")
 
     def on_removal_request(self, peer: str) -> None:
-        """Remove a member that asks to leave, if possible now. Otherwise the member will ask again."""
+        """Remove a member that asks to leave. If that is not possible now, do nothing: the member will ask again."""
         if self._node.leader.can_change_members and not self._in_progress and peer in self._state.configuration:
             with contextlib.suppress(Refused):
                 self._queue_removal(peer)

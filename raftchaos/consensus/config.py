@@ -1,4 +1,4 @@
-"""The settings of a replica."""
+"""The settings of a replica: one peer's copy of the Raft log."""
 
 from __future__ import annotations
 
@@ -21,13 +21,16 @@ class Timeouts:
     """
 
     election_min: float = 0.3
-    """The shortest time that a follower waits for its leader before it asks for pre-votes."""
+    """The shortest time that a follower waits for its leader before it tries to get elected."""
     election_max: float = 0.6
     """The longest election timeout. Timeouts are random within this range, so voters rarely campaign together."""
     heartbeat: float = 0.06
     """The interval at which an idle leader sends heartbeats to the voters."""
     failover_step: float = 0.015
-    """When the leader's connection breaks, the voters campaign in the order of their names, this far apart."""
+    """The delay between one voter's campaign and the next after the connection to the leader breaks.
+
+    The voters campaign in the order of their names.
+    """
     failover_jitter: float = 0.002
     """The largest random delay that is added to a voter's `failover_step` wait."""
 
@@ -55,7 +58,10 @@ class Timeouts:
 
 
 class PeerTls(Protocol):
-    """The TLS settings between peers. The contexts are read for each connection, so certificates can be rotated."""
+    """The TLS settings between peers.
+
+    The contexts are fetched again for each connection, so that certificates can be rotated.
+    """
 
     @property
     def server(self) -> ssl.SSLContext:
@@ -84,7 +90,7 @@ class ReplicaConfig:
     name: str
     cluster_id: str
     directory_id: str
-    """The random id of the data directory. A peer that lost its directory is a different peer."""
+    """The random ID of the data directory. A peer that lost its directory counts as a different peer."""
     incarnation: int
     """A start counter, which increases every time the peer starts."""
     data_dir: Path
@@ -96,6 +102,8 @@ class ReplicaConfig:
     tls: PeerTls | None = None
     """The TLS settings, or None for plain connections (`--insecure`)."""
     entries_before_snapshot: int = limits.LOG_ENTRIES_BEFORE_SNAPSHOT
+    """The number of new log entries after which a snapshot is taken."""
     bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
+    """The size of the new log entries after which a snapshot is taken."""
     previous_incarnation: int = 0
     """The incarnation of the previous start according to the data directory, or 0 at the first start."""

@@ -1,4 +1,8 @@
-"""Scheduling of a `RaftNode` on the event loop: one tick for each batch of events, one for each timeout, no polling."""
+"""Runs a `RaftNode` on the event loop, without polling.
+
+A *tick* is one pass in which the node does all its pending work. The driver runs one tick for each batch of events, and
+one for each timeout. The node's *journal* is its log on disk.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from raftchaos.consensus.pysyncobj_adapter import now
 from raftchaos.consensus.raft.node import RaftNode
 
 _TIMER_SLACK: Final = 0.0002
-"""Seconds added to each timer, so that it does not fire just before the deadline that it serves."""
+"""Seconds added to each timer, so that the timer does not fire just before its deadline."""
 
 
 class Driver:
@@ -59,7 +63,10 @@ class Driver:
             self._loop.call_soon(self._scheduled_tick)
 
     def run_in_thread(self, work: Callable[[], None], on_success: Callable[[], None]) -> None:
-        """Run `work` in the writer thread, then `on_success` and a tick on the loop (`storage.wal.RunInThread`)."""
+        """Run `work` in the writer thread. Afterward, call `on_success` and schedule a tick on the event loop.
+
+        This implements `storage.wal.RunInThread`.
+        """
 
         def finish(future: asyncio.Future[None]) -> None:
             self._writes.discard(future)
@@ -86,7 +93,7 @@ class Driver:
             return
         try:
             node.tick()
-        except Exception as error:  # noqa: BLE001 - The replica stops and reports it, whatever it is.
+        except Exception as error:  # noqa: BLE001 - Any error must stop the replica, which then reports it.
             self._on_failure(error)
             return
         if self._node is not None:

@@ -1,8 +1,8 @@
-"""The format of log entries, and the cluster configuration that follows from them.
+"""The format of Raft log entries, and the cluster configuration (list of members) that follows from them.
 
-The payload of an entry is one byte that names its kind, followed by msgpack. Three kinds are PySyncObj's. The library
-does not record its read-only nodes, so a fourth kind adds and removes observers (members that do not vote). The library
-replicates entries of that kind but otherwise ignores them.
+The payload of an entry is one byte that names its kind, followed by msgpack. The Raft library PySyncObj defines three
+kinds. It does not record *observers* (members that do not vote), so raftchaos defines a fourth kind that adds and
+removes them. The library replicates entries of the fourth kind but otherwise ignores them.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Call(NamedTuple):
     method: int
     request_id: str
     wall_ms: int
-    """The wall clock of the leader that appended the entry, in milliseconds since 1970."""
+    """The wall clock of the leader that appended the entry, in milliseconds since the Unix epoch."""
     command: bytes
 
     def encode(self) -> bytes:
@@ -69,6 +69,7 @@ class MemberChange(NamedTuple):
     kind: bytes
     """`VOTER_CHANGE` or `OBSERVER_CHANGE`."""
     action: Literal["add", "rem"]
+    """Whether the member is added or removed. "rem" is PySyncObj's abbreviation of "remove"."""
     name: str
     address: str = ""
     """The `HOST:PORT` of the Raft port of a member that is added."""
@@ -110,7 +111,10 @@ class Configuration(Record, frozen=True):
         return len(self.voters) // 2 + 1
 
     def after(self, change: MemberChange, index: int) -> Configuration:
-        """Return the configuration after the change in entry `index`. Adding an observer as a voter promotes it."""
+        """Return the configuration after the change in entry `index`.
+
+        Adding a voter that is already an observer promotes the observer.
+        """
         voters = dict(self.voters)
         observers = dict(self.observers)
         observers.pop(change.name, None)

@@ -1,4 +1,4 @@
-"""The two ways in which other code learns of a replica's progress: callbacks, and waiting for a condition."""
+"""The two ways in which other code learns of a Raft replica's progress: callbacks, and waiting for a condition."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ def call_each(callbacks: Iterable[Callable[..., None]], *arguments: Any) -> None
 
 
 class Waiters:
-    """Coroutines that wait for a condition, which is checked after every Raft tick and status change."""
+    """The coroutines that are waiting for a condition.
+
+    The replica calls `check` whenever it has done Raft work or its status has changed.
+    """
 
     def __init__(self) -> None:
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}

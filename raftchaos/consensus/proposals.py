@@ -1,10 +1,11 @@
-"""Commands on their way into the log, and the callers that wait for them.
+"""Commands on their way into the Raft log, and the callers that wait for them.
 
-A caller is answered when the entry with its request id is applied on this peer. Until then the command is submitted
-again whenever the leader, its term or the connection to it changes. The log may therefore hold a request id twice, but
-the state machine applies the command only once.
+A caller is answered when the entry with its request ID is applied on this peer. Until then, the command is submitted
+again whenever the *route* changes: the leader, the leader's term, or the connection to the leader. The log may
+therefore hold a request ID twice, but the state machine applies the command only once.
 
-PySyncObj's own callbacks are not used: they are lost with a connection, and their ids start again after a restart.
+The callbacks of the Raft library PySyncObj are not used: they are lost when a connection breaks, and their IDs are
+reused after a restart.
 """
 
 from __future__ import annotations
@@ -30,10 +31,11 @@ class _Proposal:
     command: bytes
     callers: list[asyncio.Future[ProposalResult]] = field(default_factory=list)
     last_attempt: int = 0
+    """The number of the latest attempt to submit the command. Attempts are numbered across all proposals."""
     unrefused_attempts: int = 0
     """The number of attempts that may have entered the log. If it is 0, the write certainly did not happen."""
     route: object = None
-    """The leader, term and connection of the last attempt; see `RaftState.route_to_leader`."""
+    """The route of the last attempt; see `RaftState.route_to_leader`."""
     retry_timer: asyncio.TimerHandle | None = None
 
 
@@ -162,7 +164,7 @@ class Proposals:
                 self._submit(proposal)
 
     def on_snapshot_installed(self) -> None:
-        """Resubmit every command. For commands that the snapshot includes, the state machine repeats the result."""
+        """Resubmit every command. If the snapshot already includes a command, the state machine repeats its result."""
         for proposal in self._proposals.values():
             self._retry_later(proposal)
 

@@ -1,10 +1,12 @@
-"""The only module that uses private names of PySyncObj. It overrides none of the library's methods.
+"""The adapter for PySyncObj, the Raft library. No other module uses the library's private names.
 
-PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets: the caller delivers messages and
-calls `tick` to let it do its pending work, and each call returns the messages that the library wants to send.
+PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets. The caller delivers messages, and
+calls `tick` to let the library do its pending work. Each call returns the messages that the library wants to send. None
+of the library's methods is overridden.
 
-The private names are listed below, and `tests/unit/consensus/test_pysyncobj_adapter.py` checks that no others are used.
-The formats of the library's messages and entries are undocumented too, which is why its version is pinned.
+The private names are listed in `PRIVATE_NAMES`, and `tests/unit/consensus/test_pysyncobj_adapter.py` checks that no
+others are used. The formats of the library's messages and entries are undocumented too, which is why its version is
+pinned.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ PRIVATE_NAMES: Final = {
 }
 
 BATCH_BYTES: Final = limits.MAX_COMMAND_BYTES + 64 * 1024
-"""The payload size at which the library starts a new message. It exceeds any entry's size, so none is split."""
+"""The payload size at which the library starts a new message. It exceeds the largest entry, so no entry is split."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * 1024
 _NEVER: Final = 1e9
 """A timeout in seconds that switches off one of the library's timers."""
@@ -86,18 +88,21 @@ def _to_node(description: str | tuple[str, str]) -> _NamedNode:
 class _CollectingTransport(Transport):
     """A transport that collects the library's messages instead of sending them.
 
-    The library sends `append_entries` to every node that it believes to be connected, until that node has the whole
-    log. To allow flow control, nodes count as connected only while the caller is requesting a message for them.
+    The library keeps sending `append_entries` to every node that it believes to be connected, until that node has the
+    whole log. To allow flow control, a node is reported as connected only while the caller is requesting a message for
+    it.
     """
 
     def __init__(self) -> None:
         super().__init__(None, None, ())
         self.outgoing: Outgoing = []
         self.reset_peers: set[str] = set()
+        """The peers whose replication progress the library has reset because of a membership change."""
 
     def send(self, node: Node, message: Message) -> bool:
         if message["type"] == "append_entries":
             chunk = message.get("serialized")
+            # Entries take one message, and a snapshot takes several chunks. Disconnect the node after the last one.
             _, _, is_last_message = chunk or (None, None, True)
             if is_last_message:
                 self._onNodeDisconnected(node)
@@ -117,8 +122,13 @@ class _CollectingTransport(Transport):
         self.outgoing = []
         if len(outgoing) > 1:
             # The library iterates over sets, whose order differs between processes. Simulations must be repeatable.
-            outgoing.sort(key=lambda addressed: addressed[0])
+            outgoing.sort(key=_recipient_of)
         return outgoing
+
+
+def _recipient_of(addressed_message: tuple[str, Message]) -> str:
+    recipient, _ = addressed_message
+    return recipient
 
 
 class PySyncObjRaft:
@@ -158,7 +168,7 @@ class PySyncObjRaft:
 
         def deserialize(path: str) -> tuple[LogEntry, LogEntry, set[Node]]:
             previous_entry, last_entry = read_snapshot(Path(path))
-            # The voters stay as they are for now. They are set from the log afterwards.
+            # Return the current voters unchanged. The caller sets the right ones from the log afterward.
             return last_entry, previous_entry, self._syncobj.otherNodes
 
         settings = SyncObjConf(
@@ -184,9 +194,9 @@ class PySyncObjRaft:
         self._transport = _CollectingTransport()
         self._nodes: dict[str, _NamedNode] = {}
         self._syncobj = SyncObj(name, [], settings, [consumer], nodeClass=_to_node, transport=self._transport)
-        # Heartbeats are timed by `raft.flow_control`, but the library also uses this period as a tick's time budget.
-        # An unlimited budget ensures that no queued command outlives its term. The constructor would reject that value,
-        # so it is set here.
+        # The library uses this period both for heartbeats and as the time budget of a tick. Heartbeats are timed by
+        # `raft.flow_control` instead. The budget is unlimited so that each tick empties the command queue, and no
+        # queued command outlives its term. The constructor would reject that value, so it is set here.
         settings.appendEntriesPeriod = _NEVER
 
     @property
@@ -211,13 +221,14 @@ class PySyncObjRaft:
 
     def adopt_term(self, term: int) -> None:
         """Become a follower without a leader in a later term."""
-        # The library takes the term from a vote request, and then denies the vote because the request's log term is -1.
+        # The library has no method for this, so it is sent a vote request. It adopts the request's term, and denies the
+        # vote because the last log term is -1.
         request = {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0}
         self._transport._onMessageReceived(self._syncobj.selfNode, request)
 
     def start_election(self) -> Outgoing:
         """Become a candidate in the next term, and tick."""
-        # The library campaigns when its leader tells it to, provided that some node is connected.
+        # The library campaigns when it gets `timeout_now` from its leader, provided that some node is connected.
         request = {"type": "timeout_now", "term": self._syncobj.raftCurrentTerm}
         self._transport._onMessageReceived(self._syncobj.getStatus()["leader"], request)
         other_voters = self._syncobj.otherNodes
@@ -236,7 +247,7 @@ class PySyncObjRaft:
     # Replication
 
     def add_follower(self, name: str, next_index: int) -> None:
-        """Start tracking a follower of this leader, and forget what it had acknowledged.
+        """Start tracking a follower of this leader, and forget what the follower has acknowledged so far.
 
         Every follower is announced to the library as a read-only node. A follower counts towards majorities only while
         it is also a voter.
@@ -256,7 +267,7 @@ class PySyncObjRaft:
         self.deliver(name, {"type": "next_node_idx", "next_node_idx": next_index, "reset": True, "success": False})
 
     def take_reset_followers(self) -> set[str]:
-        """Return the peers whose progress the library has reset, due to membership changes, since the last call."""
+        """Return the peers whose progress the library has reset since the last call, because of membership changes."""
         names = self._transport.reset_peers
         self._transport.reset_peers = set()
         return names

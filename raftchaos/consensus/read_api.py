@@ -20,7 +20,8 @@ class Reads:
         self._node = node
         self._state = node.state
         self._waiters = waiters
-        # The id includes the peer's start counter, so a late reply to a request from before a restart matches nothing.
+        # Request IDs include the incarnation (the peer's start counter), so that a late reply to a request from before
+        # a restart matches nothing.
         self._id_prefix = f"{node.state.name}:{incarnation}"
         self._request_count = 0
         self._replies: dict[str, asyncio.Future[int | None]] = {}
@@ -37,7 +38,7 @@ class Reads:
         return await future
 
     async def read_barrier(self) -> int:
-        """Return the read index once this peer has applied it. A read has no effect, so it is retried freely."""
+        """Return the read index once this peer has applied it. A read has no effect, so retries are safe."""
         state = self._state
         while (index := await self._request_read_index()) is None:
             await self._pause_before_retry()

@@ -1,4 +1,9 @@
-"""A peer's replica of the Raft log, which is the only interface between consensus and the other packages."""
+"""A peer's replica of the Raft log, which is the only interface between consensus and the other packages.
+
+A member is a *voter*, or an *observer* that receives the log but does not vote. The *journal* holds the log, the
+snapshot and the vote on disk. A *tick* is one pass in which the Raft node does its pending work. *Application messages*
+are messages of other packages that travel over the Raft connections.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +38,11 @@ __all__ = ["Replica", "ReplicaConfig"]
 logger = logging.getLogger(__name__)
 
 _MAX_UNSENT_BYTES_FOR_MESSAGES: Final = 1024 * 1024
-"""Application messages are dropped for a peer with a larger backlog, because the log comes first."""
+"""An application message is dropped if its recipient has a larger backlog, because the log has priority."""
 
 
 class Replica:
-    """Implements `core.ports.components.ReplicatedLog`, which documents those methods in full.
+    """The implementation of `core.ports.components.ReplicatedLog`, which documents the main methods in full.
 
     Get a replica from `create`, `join` or `open` inside a running event loop, then await `start`, and finally `close`.
     All methods must be called from that loop's thread.
@@ -49,9 +54,9 @@ class Replica:
         self.config = config
         self.name = config.name
         self.meter = Meter()
-        """The receiver of measurements. This default discards them, and the peer replaces it."""
+        """The receiver of measurements. The default discards them, until the peer installs a real meter."""
         self.failure: BaseException | None = None
-        """The reason for which this replica has stopped by itself, if it has."""
+        """The error that has stopped this replica, or None."""
         self.stopped = asyncio.Event()
         """Set when the replica was closed or has failed."""
         self.waiters = Waiters()
@@ -243,7 +248,7 @@ class Replica:
         return status.replica_status(self.node, stopped=self.stopped.is_set(), removed=self.removed)
 
     def replication_lag(self) -> dict[str, int]:
-        """Return how many committed entries each other member lacks, or nothing unless this peer leads."""
+        """Return how many committed entries each other member lacks, or {} if this peer does not lead."""
         return {} if self.stopped.is_set() else status.replication_lag(self.node)
 
     def replica_metrics(self) -> ReplicaMetrics:
@@ -251,11 +256,11 @@ class Replica:
         return status.replica_metrics(self.node)
 
     def _no_quorum(self, consequence: str) -> NoQuorum:
-        current = self.status()
+        current_status = self.status()
         return NoQuorum(
-            f"{consequence}: {no_quorum_message(current)}",
-            hint=no_quorum_hint(current),
-            details=quorum_details(current),
+            f"{consequence}: {no_quorum_message(current_status)}",
+            hint=no_quorum_hint(current_status),
+            details=quorum_details(current_status),
         )
 
     # Writes and reads
@@ -268,7 +273,7 @@ class Replica:
         return await self._proposals.propose(request_id, command, timeout)
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Append a command only if this peer leads in exactly `term`. It is never forwarded or repeated."""
+        """Append a command only if this peer leads in exactly `term`. The command is never forwarded or repeated."""
         if self.stopped.is_set() or not self.node.state.leads_in(term) or len(command) > limits.MAX_COMMAND_BYTES:
             return False
         return self.node.append_command(request_id, command)
@@ -339,7 +344,7 @@ class Replica:
         self._message_handlers.append(handler)
 
     def on_applied(self, callback: Callable[[], None]) -> None:
-        """Register a callback for after each batch of applied entries and each installed snapshot."""
+        """Register a callback that runs after each batch of applied entries and each installed snapshot."""
         self._applied_callbacks.append(callback)
 
     def on_change(self, callback: Callable[[], None]) -> None:

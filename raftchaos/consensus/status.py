@@ -1,4 +1,8 @@
-"""The views of a `RaftNode` that the API, the metrics and the agent read."""
+"""The views of a `RaftNode` that other packages read: its status, its quorum and its metrics.
+
+An *observer* is a member that does not vote. A *configuration* is the list of members as of some log entry. A voter is
+*recovering* while it catches up after a loss of data, and cannot vote during that time.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         role = "observer"
     else:
         role = state.role.name.lower()
+    last_term, _ = state.journal.last_position
     return ReplicaStatus(
         name=state.name,
         role=role,
@@ -28,7 +33,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         commit_index=state.library.commit_index,
         applied_index=state.library.applied_index,
         last_index=state.journal.last_index + node.leader.queued_entries,
-        last_term=state.journal.last_position[0],
+        last_term=last_term,
         quorum=_quorum(node, stopped=stopped),
         ready=node.caught_up and leader is not None and not removed,
         leader_ready=state.leader_ready and not stopped,
@@ -45,8 +50,9 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
         reachable = tuple(name for name in voters if name in state.connected or name == state.name)
         if state.recovering_peers or state.journal.recovering:
             recovering = tuple(sorted(node.recovery.recovering_voters()))
-    missing = max(0, state.configuration.majority - len(reachable) + len(recovering))
-    return Quorum(voters, reachable, has_quorum=missing == 0, missing=missing, recovering=recovering)
+    available_count = len(reachable) - len(recovering)
+    missing_count = max(0, state.configuration.majority - available_count)
+    return Quorum(voters, reachable, has_quorum=missing_count == 0, missing=missing_count, recovering=recovering)
 
 
 def replica_metrics(node: RaftNode) -> ReplicaMetrics:
@@ -75,18 +81,18 @@ def replication_lag(node: RaftNode) -> dict[str, int]:
 
 
 def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> bool:
-    """Return whether most of the other voters refuse this peer's connections because it is not a member.
+    """Return whether most of the other voters refuse this peer's connections on the grounds that it is not a member.
 
-    A voter with an older configuration does not count: it may not know yet that this peer has joined.
+    A voter with an older configuration does not count, because that voter may not know yet that this peer has joined.
     """
     if not refused_by:
         return False
     other_voters = node.membership.voters.keys() - {node.state.name}
-    refusals = [
+    refusing_voters = [
         name
         for name, refusal in refused_by.items()
         if name in other_voters
         and refusal.reason == NOT_A_MEMBER
         and refusal.configuration_index >= node.state.configuration.index
     ]
-    return 2 * len(refusals) > len(other_voters)
+    return 2 * len(refusing_voters) > len(other_voters)

@@ -1,8 +1,11 @@
-"""The rules of Raft that PySyncObj 0.3.17 breaks, enforced from outside.
+"""The rules of Raft that the library PySyncObj 0.3.17 breaks, enforced from outside the library.
 
 Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
-"dissertation" to Ongaro's. `tests/unit/consensus/test_corrections.py` has a test for each that fails without it, and
-`make mutants` checks that it does.
+"dissertation" refers to Ongaro's dissertation. Each correction has a test in
+`tests/unit/consensus/test_corrections.py`, and `make mutants` checks that the test fails without the correction.
+
+The *journal* stores the log, and its `stable_index` is the last entry that is synced to disk. A *tick* is one call in
+which the library does its pending work. The `verified_index` is the last entry that is known to match the leader's log.
 """
 
 from __future__ import annotations
@@ -28,7 +31,8 @@ def is_from_earlier_term(state: RaftState, message: Message) -> bool:
 def adopt_later_term(state: RaftState, message: Message) -> None:
     """Rule: a peer that sees a later term in any message becomes a follower in that term (5.1).
 
-    The library looks only at requests, so a deposed leader would not learn from the replies that it has been replaced.
+    The library checks the term only in requests. A deposed leader would therefore not learn from replies that it has
+    been replaced.
     """
     if message["term"] > state.term:
         state.library.adopt_term(message["term"])
@@ -62,8 +66,8 @@ def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
     """Rule: a follower deletes entries only from the first conflict on (5.3).
 
     The library deletes everything after `prevLogIdx`, so a late or repeated message would delete acknowledged entries.
-    The log must contain the entry at `prevLogIdx`. The message is rewritten to begin at the first entry that the log
-    lacks.
+    This function therefore rewrites the message to begin at the first entry that the log lacks. The log must already
+    contain the entry at `prevLogIdx`.
     """
     new_entries: tuple[LogEntry, ...] = ()
     previous_index = journal.last_index
@@ -94,23 +98,24 @@ def acknowledgeable_index(journal: MemoryJournal, verified_index: int) -> int:
 def index_after_rejection(state: RaftState) -> int:
     """Rule: the leader finds the point where the logs agree in few round trips (end of 5.3).
 
-    The library goes back one entry for each rejection. Committed entries always agree, so one round trip is enough.
+    The library goes back one entry for each rejection. Instead, the follower asks for the entry after its commit index.
+    Committed entries always agree, so one round trip is enough.
     """
     return state.library.commit_index + 1
 
 
 def protect_committed_entry(state: RaftState, index: int, term: int) -> None:
-    """Rule: a committed entry is never replaced (5.4.3). The library would log a message and replace it.
+    """Rule: a committed entry is never replaced (5.4.3). The library would only log a message and replace the entry.
 
     Raises:
-        MachineUnusable: The leader has an entry of another term at a committed index, so data was lost somewhere.
+        HostEnvironmentError: The leader has an entry of another term at a committed index, so data was lost somewhere.
     """
     if index <= state.library.commit_index and not state.journal.contains(index, term):
         raise HostEnvironmentError(
             f"the leader {state.leader} of term {state.term} has a different entry {index} than this peer, "
-            f"which knows that entries up to {state.library.commit_index} were committed",
+            f"although the entries up to {state.library.commit_index} were committed",
             hint="a data directory was restored from a backup and the histories have diverged: keep a copy of this "
-            "peer's data directory, remove the node, and let it join again with an empty one",
+            "peer's data directory, remove the node, and let it join again with an empty directory",
         )
 
 
@@ -135,7 +140,10 @@ class ChunkSequence:
         self._expected: tuple[int, int, int] | None = None
 
     def is_next(self, message: Message) -> bool:
-        """Return whether this chunk begins a transfer or continues the current one, and if so, expect the next."""
+        """Return whether this chunk begins a transfer or is the next chunk of the current transfer.
+
+        If so, the chunk is recorded as received.
+        """
         transfer = message["term"], message["prevLogIdx"]
         chunk_number = message["chunk_number"]
         if chunk_number > 0 and (*transfer, chunk_number) != self._expected:
@@ -150,8 +158,8 @@ class ChunkSequence:
 def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
     """Rule: a leader counts itself only for entries that are on its own disk (dissertation, 10.2.1).
 
-    The library always counts itself. So a follower's acknowledgment is reported to the library only up to the index
-    that the leader has synced.
+    The library always counts the leader. A follower's acknowledgment is therefore reported to the library only up to
+    the index that the leader has synced.
     """
     return min(acknowledged_index, journal.stable_index)
 
@@ -159,7 +167,8 @@ def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
 def leader_may_tick(state: RaftState) -> bool:
     """Rule: the only voter of a cluster commits only entries that are on its disk (5.3).
 
-    The library commits its whole log in each tick, so it is ticked only while the journal is synced.
+    With a single voter, the library commits the whole log in each tick. It may therefore tick only while the journal is
+    synced.
     """
     return state.journal.is_synced or not state.is_only_voter
 
@@ -180,7 +189,8 @@ def sync_before_committing_alone(state: RaftState) -> None:
 def previous_change_is_committed(state: RaftState) -> bool:
     """Rule: a membership change begins only when the previous one is committed (dissertation, 4.1).
 
-    The library has this check but never activates it. Two changes at once allow two majorities without a common voter.
+    The library has this check but never activates it. With two changes at once, there can be two majorities that have
+    no voter in common.
     """
     return state.configuration.index <= state.library.commit_index
 
@@ -188,8 +198,8 @@ def previous_change_is_committed(state: RaftState) -> bool:
 def may_send_entries(state: RaftState) -> bool:
     """Rule: a leader syncs a membership change to disk before replicating it.
 
-    After a crash of the leader, a removed voter could otherwise hold the only copy of its own removal. Raft then needs
-    that voter to lead without counting itself (dissertation, 4.2.2), which the library cannot do.
+    Otherwise, if the leader crashed, the only copy of a voter's removal could be on that very voter. Raft would then
+    need the removed voter to lead without counting itself (dissertation, 4.2.2), which the library cannot do.
     """
     return state.configuration.index <= state.journal.stable_index
 

@@ -1,14 +1,18 @@
-"""Recovery of a peer whose files were restored from a backup.
+"""Recovery of a Raft peer whose files were restored from a backup.
 
 Raft assumes that a voter never forgets. Suppose that `a` leads, `b` holds an acknowledged write and `c` lags. If `b` is
-restored from a backup and `a` is cut off, `b` and `c` are a majority that has never seen the write. A restored peer
-therefore neither votes nor counts towards a majority at first. It proposes a *confirmation entry*, which the other
-voters must commit without its help. Once the peer has applied that entry, its log holds everything that it may have
-acknowledged before the restore, and it will deny its vote to any candidate from the forgotten period. This is the idea
-of the recovery protocol in "Viewstamped Replication Revisited" (Liskov and Cowling, 2012, 4.3).
+restored from a backup and `a` is cut off, `b` and `c` are a majority that has never seen the write.
+
+A restored peer therefore neither votes nor counts towards a majority at first. It proposes a *confirmation entry*,
+which the other voters must commit without the restored peer. Once the peer has applied that entry, its log holds
+everything that it may have acknowledged before the restore. The peer will then deny its vote to any candidate from the
+period that it forgot. This is the idea of the recovery protocol in "Viewstamped Replication Revisited" (Liskov and
+Cowling, 2012, 4.3).
 
 If the other voters do not form a majority, the confirmation entry is never committed, and an operator has to force a
 new cluster.
+
+The *journal* holds the peer's log and vote, and a *configuration* is the list of members as of some log entry.
 """
 
 from __future__ import annotations
@@ -26,9 +30,9 @@ from raftchaos.errors import HostEnvironmentError
 logger = logging.getLogger(__name__)
 
 CONTACT_TIMEOUT: Final = 2.0
-"""Seconds within which the running members of a cluster connect to a peer that has started."""
+"""The seconds that a recovering peer waits for the other members to connect, before it assumes that they are down."""
 _TERM_GAP: Final = 1_000_000
-"""More terms than a cluster goes through between a backup and its restore."""
+"""The number of terms to skip, which exceeds the number of terms between any backup and its restore."""
 
 
 class DataLossRecovery:
@@ -62,14 +66,14 @@ class DataLossRecovery:
         """Return the reachable voters that cannot vote until a leader has brought them up to date."""
         state = self._state
         names = state.recovering_peers.intersection(state.configuration.voters)
-        # With an outdated configuration, this peer cannot tell what its missing vote means for the majority.
-        is_counted = state.is_voter and not state.has_outdated_configuration and not self.will_resume_alone
-        if is_counted and state.journal.recovering:
+        # If its configuration is outdated, this peer cannot tell whether the majority depends on its vote.
+        own_vote_matters = state.is_voter and not state.has_outdated_configuration and not self.will_resume_alone
+        if own_vote_matters and state.journal.recovering:
             names.add(state.name)
         return names
 
-    # Noticing a loss. `storage.hard_state` detects a copied folder. A disk that was rolled back as a whole shows no
-    # sign of the rollback, so the other peers report what they know on each new connection.
+    # Detecting a loss of data. `storage.hard_state` detects a copied folder. If a whole disk was rolled back, nothing
+    # on the disk shows it. The other peers therefore report, on each new connection, what they know about this peer.
 
     def report_data_loss(self, evidence: str) -> None:
         """Stop voting, because this peer has lost data. `evidence` is the reason to give in the log."""
@@ -83,7 +87,7 @@ class DataLossRecovery:
         self._announce_status()
 
     def on_connected(self, peer: str, acknowledged_index: int) -> None:
-        """Send this node's recovery status to `peer`, and the last entry that `peer` has acknowledged, if any."""
+        """Tell a newly connected peer whether this node is recovering, and which entry that peer last acknowledged."""
         state = self._state
         if state.journal.recovering:
             state.network.send(peer, {"type": "recovery_status", "recovering": True})
@@ -92,7 +96,7 @@ class DataLossRecovery:
             state.send(peer, {"type": "last_acknowledged", "index": acknowledged_index, "entry_term": term})
 
     def on_last_acknowledged(self, leader: str, message: Message) -> None:
-        """Check that the log still has the entry that this peer has acknowledged to the current leader."""
+        """Report a loss of data if the log lacks the entry that this peer has acknowledged to the current leader."""
         if not self._state.journal.contains(message["index"], message["entry_term"]):
             self.report_data_loss(
                 f"it has acknowledged entry {message['index']} to {leader}, but no longer has that entry"
@@ -112,16 +116,21 @@ class DataLossRecovery:
             raise HostEnvironmentError(
                 f"{state.name} runs as the only voter, but {peer} knows that the members have changed since then: "
                 "this data directory was restored from an older backup",
-                hint="keep a copy of the data directory, remove the node, and let it join again with an empty one; if "
-                "the others have no majority without it, run `raftchaos node force-new-cluster` on one of them first",
+                hint="keep a copy of the data directory, remove the node, and let it join again with an empty "
+                "directory; if the other peers have no majority without this node, first run "
+                "`raftchaos node force-new-cluster` on one of them",
             )
         self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
     def on_status(self, peer: str, message: Message) -> None:
-        """Record whether a peer is recovering, from any message that says so."""
+        """Record whether a peer is recovering, given any of its messages that has the field `recovering`."""
         peers = self._state.recovering_peers
-        if message["recovering"] != (peer in peers):
-            peers.symmetric_difference_update({peer})
+        was_recovering = peer in peers
+        if message["recovering"] != was_recovering:
+            if was_recovering:
+                peers.remove(peer)
+            else:
+                peers.add(peer)
             self._state.owner.on_status_change()
             if not self._state.journal.recovering:  # A recovering peer checks only after waiting for a leader.
                 self._log_if_majority_is_lost()
@@ -156,7 +165,8 @@ class DataLossRecovery:
             logger.info("%s has caught up with its cluster", state.name)
             self._finish()
         elif state.leader is not None:
-            # The proposal is repeated because it may be lost, or its entry may arrive unnoticed in a snapshot.
+            # The proposal is repeated because it may be lost. Its entry may also arrive inside a snapshot, where this
+            # peer would not notice it.
             if now() >= self._proposed_at + state.timeouts.election_min:
                 self._proposed_at = now()
                 self._propose_confirmation(self._request_id)
@@ -166,8 +176,8 @@ class DataLossRecovery:
     def _continue_without_leader(self) -> None:
         state = self._state
         if self.will_resume_alone:
-            # Members may have joined after the backup and be down now. If this peer reused one of their terms, they
-            # would take its new entries for their own instead of noticing the conflict.
+            # Members may have joined after the backup and be down now. If this peer reused a term that they know, they
+            # would mistake this peer's new entries for entries that they already have, and miss the conflict.
             state.library.adopt_term(state.term + _TERM_GAP + state.rng.randrange(_TERM_GAP))
             logger.warning(
                 "%s continues alone from the restored state. Peers that joined it after the backup must not start "
@@ -179,13 +189,14 @@ class DataLossRecovery:
             self._contact_deadline = math.inf
 
     def _log_if_majority_is_lost(self) -> bool:
-        recovering = self.recovering_voters()
-        if not needs_new_cluster(len(self._state.configuration.voters), len(recovering)):
+        recovering_voters = self.recovering_voters()
+        if not needs_new_cluster(len(self._state.configuration.voters), len(recovering_voters)):
             return False
+        verb = "was" if len(recovering_voters) == 1 else "were"
         logger.error(
             "the cluster cannot continue: %s restored from a backup, and the other voters have no majority. Stop all "
             "peers and run `raftchaos node force-new-cluster` on the one with the newest data",
-            f"{', '.join(sorted(recovering))} {'was' if len(recovering) == 1 else 'were'}",
+            f"{', '.join(sorted(recovering_voters))} {verb}",
         )
         return True
 

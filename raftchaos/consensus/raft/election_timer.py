@@ -1,7 +1,10 @@
-"""When to start an election: the election timeout with pre-vote (Ongaro's dissertation, 9.6).
+"""Decides when to start a Raft election: the election timeout with pre-vote (Ongaro's dissertation, 9.6).
 
-PySyncObj's own timer raises the term at every timeout, so a peer that was cut off would depose a healthy leader on
-reconnecting. This timer first asks the voters whether they would elect this peer. The election itself is the library's.
+The timer of the Raft library PySyncObj raises the term at every timeout, so a peer that was cut off would depose a
+healthy leader on reconnecting. This timer first holds a *pre-vote*: it asks the voters whether they would elect this
+peer. The library then conducts the actual election.
+
+A *configuration* is the list of members, and a peer is *recovering* while it catches up after a loss of data.
 """
 
 from __future__ import annotations
@@ -13,7 +16,10 @@ from raftchaos.consensus.pysyncobj_adapter import Message, now
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 
 _FIRST_RETRY_AFTER_LEADER_LOSS: Final = 0.02
-"""Seconds until the second pre-vote. The first one fails if the other voters have not yet noticed the loss."""
+"""Seconds from the first pre-vote to the second after the leader is lost.
+
+The first pre-vote fails if the other voters have not yet noticed the loss.
+"""
 
 
 class ElectionTimer:
@@ -28,9 +34,9 @@ class ElectionTimer:
         """The short waits between pre-votes after the leader's connection broke."""
         self._round = 0
         self._pre_votes: set[str] = set()
-        """The peers that have granted the current round. It is empty when no round is open."""
+        """The peers that have granted a pre-vote in the current round. The set is empty when no round is open."""
         self._transfer_term: int | None = None
-        """The term whose leader has asked this peer to take over."""
+        """The term in which the leader has asked this peer to take over."""
         self.restart()
         self.expire_if_only_voter()
 
@@ -46,7 +52,7 @@ class ElectionTimer:
         self.abandon_pre_vote()
 
     def abandon_pre_vote(self) -> None:
-        """Forget the pre-votes so far, which no longer describe the cluster."""
+        """Forget the pre-votes received so far, which are out of date."""
         self._pre_votes = set()
 
     def on_leader_heard(self) -> None:
@@ -56,9 +62,10 @@ class ElectionTimer:
         self._retries = None
 
     def on_leader_disconnected(self, leader: str) -> None:
-        """Campaign soon: the kernel closes a dead process's connections long before a timeout would notice.
+        """Schedule an early campaign, because the connection to the leader has closed.
 
-        The voters take turns in the order of their names, so that they do not split the vote.
+        The kernel closes a dead process's connections long before the election timeout would expire. The voters
+        campaign in the order of their names, so that they do not split the vote.
         """
         state = self._state
         rank = sum(name < state.name for name in state.configuration.voters if name != leader)
@@ -95,7 +102,7 @@ class ElectionTimer:
             state.send_to_voters(
                 {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
             )
-        # A leader that steps down stays connected and does not announce it, so only its silence shows that.
+        # A leader that steps down stays connected and announces nothing, so a long silence is the only sign.
         if now() - self._leader_heard_at > state.timeouts.idle_connection:
             state.set_leader(None)
 
@@ -103,7 +110,7 @@ class ElectionTimer:
         state = self._state
         if not state.is_voter or state.journal.recovering:
             return False
-        # With an outdated configuration of one, there would be no other voter to deny the election.
+        # If an outdated configuration lists this peer as the only voter, no other voter could prevent a wrong election.
         return not (state.is_only_voter and state.has_outdated_configuration)
 
     def on_pre_vote(self, sender: str, message: Message) -> None:

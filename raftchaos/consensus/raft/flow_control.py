@@ -1,10 +1,12 @@
-"""The leader's side of replication: which followers PySyncObj may send to, and when.
+"""The leader's side of Raft replication: which followers the library PySyncObj may send to, and when.
 
-Left alone, the library sends every follower the whole rest of the log with each heartbeat, and sends entries again that
-are still in flight. This module keeps a bounded window for each follower, as etcd's `Progress` and `Inflights` do.
+On its own, the library sends every follower the whole rest of the log with each heartbeat, including entries that are
+still in flight. This module limits the unacknowledged bytes for each follower (the *window*), as etcd's `Progress` and
+`Inflights` do.
 
 *Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members). No
-commit waits for them, so they share a fixed budget of messages per second and get more entries per message under load.
+commit waits for observers, so they share a fixed budget of messages per second. When there are many writes, each of
+their messages carries more entries. A *tick* is one pass in which the node does its pending work.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.consensus.pysyncobj_adapter import Message, now
@@ -23,12 +25,20 @@ from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 WINDOW_BYTES: Final = 512 * 1024
 """A follower gets no more entries while this many bytes are unacknowledged."""
 CONCURRENT_SNAPSHOTS: Final = 4
-"""The library emits a snapshot all at once, so this bounds the leader's memory when many observers lag."""
+"""The most snapshots in flight at a time.
+
+The library emits a whole snapshot at once, so this limit bounds the leader's memory when many observers lag.
+"""
 OBSERVER_HEARTBEAT_FACTOR: Final = 5
 """Observers never campaign, so they need only every fifth heartbeat."""
 _TICK_INTERVAL_WITHOUT_FOLLOWERS: Final = 1.0
 _ENTRY_OVERHEAD: Final = 16
 """Approximate bytes of index, term and framing for each entry, so that empty entries also fill the window."""
+
+
+class _InFlightMessage(NamedTuple):
+    last_index: int
+    size_bytes: int
 
 
 @dataclass(slots=True)
@@ -40,6 +50,7 @@ class Progress:
     sent_index: int
     """The index of the last entry sent. The library's next index is always this plus one."""
     match_index: int = 0
+    """The highest index that the follower has acknowledged."""
     counted_index: int = 0
     """The highest acknowledged index that has been reported to the library, at most `match_index`."""
     sent_term: int = 0
@@ -48,8 +59,8 @@ class Progress:
     sent_at: float = LONG_AGO
     snapshot_index: int = 0
     """The last index of the snapshot sent in this attempt, or 0."""
-    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
-    """The last index and the size in bytes of each unacknowledged message."""
+    in_flight: deque[_InFlightMessage] = field(default_factory=deque)
+    """The messages that the follower has not acknowledged yet, oldest first."""
     in_flight_bytes: int = 0
 
 
@@ -74,7 +85,7 @@ class FlowControl:
     # The set of followers
 
     def begin_term(self) -> None:
-        """Start with every follower at this leader's no-op entry."""
+        """Start tracking all followers. The first entry sent to each is the no-op entry that opens this term."""
         self.update_followers(next_index=self._state.no_op_index)
 
     def end_term(self) -> None:
@@ -86,7 +97,7 @@ class FlowControl:
         self._urgent.clear()
 
     def update_followers(self, next_index: int) -> None:
-        """Follow a change of the membership. New followers are first sent the entry at `next_index`."""
+        """Update the followers after a membership change. New followers are first sent the entry at `next_index`."""
         library = self._state.library
         followers = {*self._membership.prompt_followers, *self._membership.paced_followers}
         for name in self.progress.keys() - followers:
@@ -106,7 +117,7 @@ class FlowControl:
                 self.progress[name].counted_index = 0
 
     def on_connected(self, name: str) -> None:
-        """Start afresh with a follower. Messages in flight are lost, and the follower may have lost data."""
+        """Reset a follower's progress: the messages in flight are lost, and the follower may have lost data."""
         if name in self.progress:
             self._restart(name, self._state.journal.last_index + 1, match_index=0)
 
@@ -141,12 +152,12 @@ class FlowControl:
     def _on_acknowledgment(self, name: str, progress: Progress, reply: Message, index: int) -> None:
         state = self._state
         window_was_full = progress.in_flight_bytes >= WINDOW_BYTES
-        while progress.in_flight and progress.in_flight[0][0] <= index:
-            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+        while progress.in_flight and progress.in_flight[0].last_index <= index:
+            progress.in_flight_bytes -= progress.in_flight.popleft().size_bytes
         if window_was_full and progress.in_flight_bytes < WINDOW_BYTES:
             self._send_soon(name)
         if reply["recovering"]:
-            return  # A recovering follower may have forgotten a later term, so it must not count.
+            return  # A follower that has lost data may have forgotten a later term, so its reply must not count.
         progress.match_index = max(progress.match_index, index)
         self.highest_acknowledged[name] = max(self.highest_acknowledged.get(name, 0), index)
         if name in self._membership.prompt_followers:
@@ -161,11 +172,13 @@ class FlowControl:
                 self._count(name, progress)
 
     def _count(self, name: str, progress: Progress) -> None:
+        """Report a follower's acknowledgment to the library, up to the index that this leader has synced."""
         library = self._state.library
         index = corrections.countable_index(self._state.journal, progress.match_index)
         library.deliver(name, {"type": "next_node_idx", "next_node_idx": index + 1, "reset": False, "success": True})
         if index > progress.counted_index and index != progress.sent_index:
-            # The library has moved its next index to the acknowledged one, and would send the rest again.
+            # The library has moved its next index back to the acknowledged entry, and would resend the entries in
+            # flight.
             library.set_next_index(name, progress.sent_index + 1)
         progress.counted_index = index
 
@@ -182,14 +195,14 @@ class FlowControl:
         """Send the entries, commit indexes and heartbeats that are due."""
         state = self._state
         current_time = now()
-        due = self._urgent
+        due_followers = self._urgent
         self._urgent = set()
-        due.update(self._due_prompt_followers(current_time))
+        due_followers.update(self._due_prompt_followers(current_time))
         if current_time >= self._observers_due_at():
-            due.update(self._start_observer_round(current_time))
-        if not due:
+            due_followers.update(self._start_observer_round(current_time))
+        if not due_followers:
             return
-        recipients = self._admit(sorted(due & state.connected), current_time)
+        recipients = self._admit(sorted(due_followers & state.connected), current_time)
         chunk_number = 0
         for name, message in state.library.append_entries(recipients):
             progress = self.progress[name]
@@ -199,8 +212,8 @@ class FlowControl:
                 self._label_chunk(name, progress, message, chunk_number)
             elif message["entries"]:
                 _, last_index, last_term = message["entries"][-1]
-                size = sum(len(entry[0]) + _ENTRY_OVERHEAD for entry in message["entries"])
-                _record_in_flight(progress, last_index, last_term, size)
+                size_bytes = sum(len(payload) + _ENTRY_OVERHEAD for payload, _, _ in message["entries"])
+                _record_in_flight(progress, last_index, last_term, size_bytes)
             self._send(name, progress, message, current_time)
             if progress.sent_index < state.journal.last_index and progress.in_flight_bytes < WINDOW_BYTES:
                 self._send_soon(name)
@@ -213,20 +226,20 @@ class FlowControl:
             silent_since = current_time - state.timeouts.heartbeat / 2
         last_index = state.journal.last_index
         commit_index = state.library.commit_index
-        # A new commit index waits for one turn of the event loop. Callers that were just answered often send their
-        # next command in that turn, and then one message carries both.
-        announce_commit = commit_index == self._deferred_commit_index
-        if not announce_commit and self._membership.prompt_followers:
+        # A new commit index is announced one turn of the event loop later. Callers that were just answered often send
+        # their next command in that turn, and then one message carries both the command and the commit index.
+        should_announce_commit = commit_index == self._deferred_commit_index
+        if not should_announce_commit and self._membership.prompt_followers:
             self._deferred_commit_index = commit_index
             state.owner.wake()
-        due = []
+        due_followers = []
         for name in self._membership.prompt_followers:
             progress = self.progress[name]
-            lacks_commit = announce_commit and progress.sent_commit_index < commit_index
+            lacks_commit = should_announce_commit and progress.sent_commit_index < commit_index
             lacks_entries = progress.sent_index < last_index and not self._must_wait(progress)
             if lacks_entries or lacks_commit or progress.sent_at <= silent_since:
-                due.append(name)
-        return due
+                due_followers.append(name)
+        return due_followers
 
     def _observers_due_at(self) -> float:
         if not self._membership.paced_followers:
@@ -245,34 +258,42 @@ class FlowControl:
     def _needs_snapshot(self, progress: Progress) -> bool:
         return progress.sent_index < self._state.journal.first_index
 
-    def _must_wait(self, progress: Progress, new_snapshots: int = 0) -> bool:
+    def _must_wait(self, progress: Progress, new_snapshot_count: int = 0) -> bool:
         if progress.in_flight_bytes >= WINDOW_BYTES or not corrections.may_send_entries(self._state):
             return True
-        return self._needs_snapshot(progress) and self._snapshots_in_flight() + new_snapshots >= CONCURRENT_SNAPSHOTS
+        return (
+            self._needs_snapshot(progress) and self._snapshots_in_flight() + new_snapshot_count >= CONCURRENT_SNAPSHOTS
+        )
 
     def _snapshots_in_flight(self) -> int:
         return sum(
-            bool(progress.in_flight) and progress.in_flight[0][0] <= progress.snapshot_index
+            1
             for name, progress in self.progress.items()
             if name in self._state.connected
+            and progress.in_flight
+            and progress.in_flight[0].last_index <= progress.snapshot_index
         )
 
     def _admit(self, followers: list[str], current_time: float) -> list[str]:
-        """Return the followers that may get more of the log, and send the others a bare heartbeat."""
-        admitted = []
-        new_snapshots = 0
+        """Return the followers that may get more of the log, and send the others a heartbeat without entries."""
+        admitted_followers = []
+        new_snapshot_count = 0
         for name in followers:
             progress = self.progress[name]
-            if self._must_wait(progress, new_snapshots):
+            if self._must_wait(progress, new_snapshot_count):
                 self._send(name, progress, self._bare_heartbeat(progress), current_time)
                 continue
-            admitted.append(name)
+            admitted_followers.append(name)
             if self._needs_snapshot(progress):
-                new_snapshots += 1
-        return admitted
+                new_snapshot_count += 1
+        return admitted_followers
 
     def _bare_heartbeat(self, progress: Progress) -> Message:
-        """Return a heartbeat that names the last entry in flight, so that a follower that missed it rejects this."""
+        """Return a heartbeat without entries.
+
+        The heartbeat names the last entry in flight as its predecessor, so a follower that missed that entry rejects
+        the heartbeat.
+        """
         return {
             "type": "append_entries",
             "commit_index": self._state.library.commit_index,
@@ -300,8 +321,8 @@ class FlowControl:
         self._state.send(name, message)
 
 
-def _record_in_flight(progress: Progress, last_index: int, last_term: int, size: int) -> None:
+def _record_in_flight(progress: Progress, last_index: int, last_term: int, size_bytes: int) -> None:
     progress.sent_index = last_index
     progress.sent_term = last_term
-    progress.in_flight.append((last_index, size))
-    progress.in_flight_bytes += size
+    progress.in_flight.append(_InFlightMessage(last_index, size_bytes))
+    progress.in_flight_bytes += size_bytes

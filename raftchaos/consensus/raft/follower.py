@@ -1,4 +1,8 @@
-"""The follower's side of replication: passing `append_entries` to PySyncObj, and acknowledging what is on disk."""
+"""The follower's side of Raft replication.
+
+The follower passes `append_entries` messages to the library PySyncObj, and acknowledges the entries once they are on
+disk. The functions in `corrections` enforce the rules of Raft that the library would break.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ class Follower:
         self._state = state
         self._snapshots = snapshots
         self.leader_commit_index = 0
-        """The highest commit index that a leader has reported. This peer's own may be lower."""
+        """The highest commit index that a leader has reported. This peer's own commit index may be lower."""
         self._verified_index = 0
         """The log is known to match the current leader's up to this index."""
         self._acknowledged_index = 0
@@ -30,12 +34,16 @@ class Follower:
         self._reply_owed = False
 
     def on_append_entries(self, leader: str, message: Message) -> None:
-        """Append entries or install a snapshot. A rejection is sent at once, an acknowledgment by `acknowledge`."""
+        """Append entries or install a snapshot.
+
+        A rejection is sent at once. An acknowledgment is sent later, by `acknowledge`.
+        """
         self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
         if "serialized" in message and not self._snapshots.receive_chunk(leader, message):
             self._reply_owed = True
             return
-        # Once the log includes the snapshot's last entry, a chunk is handled as a heartbeat for that entry.
+        # If the message was a snapshot chunk, the log now includes the snapshot's last entry. The rest of this method
+        # treats the message as a heartbeat that follows that entry.
         state = self._state
         previous_index = message["prevLogIdx"]
         previous_term = message["prevLogTerm"]
@@ -58,7 +66,7 @@ class Follower:
     def acknowledge(self) -> None:
         """Report newly synced entries to the leader.
 
-        Without progress, the leader's messages are answered about once per heartbeat. That keeps the leader from
+        If no new entries are synced, the follower still replies about once per heartbeat. This keeps the leader from
         treating a follower with a slow disk as unreachable.
         """
         state = self._state

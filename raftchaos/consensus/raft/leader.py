@@ -1,4 +1,8 @@
-"""Admission control and leadership transfer: which new entries a leader accepts, and when it hands over."""
+"""Admission control and leadership transfer: which new entries a Raft leader accepts, and when it hands over.
+
+"The library" is PySyncObj. It queues new entries, and appends them to the log in its next *tick* (one pass over its
+pending work).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ DISK_STALL_SECONDS: Final = 5.0
 
 
 class Leader:
-    """Guards the library's command queue while this peer leads."""
+    """Decides which entries may enter the library's queue while this peer leads."""
 
     def __init__(self, state: RaftState, flow_control: FlowControl) -> None:
         self._state = state
@@ -48,8 +52,8 @@ class Leader:
         if state.is_leader:
             self._uncommitted_bytes = state.journal.size_after(state.library.commit_index)
 
-    def admit(self, size: int) -> bool:
-        """Reserve space for an entry of `size` bytes, or return False if it must not be appended now.
+    def admit(self, size_bytes: int) -> bool:
+        """Reserve space for an entry, or return False if the entry must not be appended now.
 
         A leader that is not connected to a majority accepts nothing, so that its callers know for certain that their
         writes did not happen.
@@ -64,7 +68,7 @@ class Leader:
         if self.queued_entries == 0 and len(state.available_voters()) < state.configuration.majority:
             return False
         self.queued_entries += 1
-        self._uncommitted_bytes += size
+        self._uncommitted_bytes += size_bytes
         state.owner.wake()
         return True
 
@@ -136,5 +140,6 @@ class Leader:
             logger.warning(
                 "the log has not been synced for %g s: asking %s to take over", DISK_STALL_SECONDS, successor
             )
-            # The library would refuse, because it cannot know that the successor has the unsynced entries.
+            # The message bypasses the library, which would refuse the transfer: it cannot know that the successor has
+            # the entries that this leader has not synced.
             state.send(successor, {"type": "timeout_now"})

@@ -1,8 +1,11 @@
-"""The connections and the followers that result from the configuration in the log.
+"""Derives a peer's connections and a leader's followers from the Raft configuration (the list of members in the log).
 
-Voters keep a connection to every member, so that any new leader reaches all of them at once. Observers connect only to
-the voters. A leader also has two kinds of temporary followers: a learner gets the log before it becomes a member, so
-that a majority never waits for an empty peer, and a removed peer gets the log until it has learned of its removal.
+Voters keep a connection to every member, so that any new leader reaches all of them at once. *Observers* (members that
+do not vote) connect only to the voters.
+
+A leader also has two kinds of temporary followers. A *learner* gets the log before it becomes a member, so that a
+commit never has to wait for a peer with an empty log. A *removed peer* gets the log until it has learned of its
+removal.
 """
 
 from __future__ import annotations
@@ -16,7 +19,10 @@ from raftchaos.consensus.pysyncobj_adapter import now
 from raftchaos.consensus.raft.state import RaftState
 
 _REMOVAL_NOTICE_ELECTION_TIMEOUTS: Final = 4
-"""The number of election timeouts for which a leader tries to notify a removed peer. Later, the peer is refused."""
+"""The number of election timeouts for which a leader tries to notify a removed peer.
+
+After that, the removed peer's connections are refused.
+"""
 _REMOVAL_NOTICE_HEARTBEATS: Final = 3
 """The number of heartbeats for which a removed peer stays connected to learn that its removal is committed."""
 
@@ -46,7 +52,10 @@ class Membership:
 
     @property
     def voters(self) -> dict[str, str]:
-        """The voters' addresses, or the initial peers of a joining peer whose log names no members yet."""
+        """The voters' addresses by name.
+
+        While the log of a joining peer names no members yet, these are the peers that it was told to contact.
+        """
         configuration = self._state.configuration
         return dict(configuration.voters if configuration.index else self._state.journal.initial_peers)
 
@@ -60,29 +69,29 @@ class Membership:
     def follow_log(self) -> None:
         """Put the newest configuration into effect if it has changed."""
         state = self._state
-        old = self._configuration
-        new = state.configuration
-        if new is old:
+        old_configuration = self._configuration
+        new_configuration = state.configuration
+        if new_configuration is old_configuration:
             return
-        self._configuration = new
-        self._was_member = self._was_member or state.name in new
-        if old is not None and state.is_leader:
+        self._configuration = new_configuration
+        self._was_member = self._was_member or state.name in new_configuration
+        if old_configuration is not None and state.is_leader:
             disconnect_at = now() + _REMOVAL_NOTICE_ELECTION_TIMEOUTS * state.timeouts.election_max
-            for name, address in old.members.items():
-                if name not in new:
-                    self.removed_peers[name] = _RemovedPeer(address, new.index, disconnect_at)
+            for name, address in old_configuration.members.items():
+                if name not in new_configuration:
+                    self.removed_peers[name] = _RemovedPeer(address, new_configuration.index, disconnect_at)
         self._update()
         state.owner.on_status_change()
 
     def add_learner(self, name: str, address: str) -> None:
-        """Send the log promptly to a peer that is to become a member, or to an observer that is to vote."""
+        """Send the log promptly to a peer that is about to become a member, or to an observer about to be promoted."""
         if self.removed_peers.pop(name, None) is not None:
             self._update()  # The name is being reused, so the old peer's connection and progress must go first.
         self.learners[name] = address
         self._update()
 
     def remove_learner(self, name: str) -> None:
-        """End a learner's special treatment, whether or not it has become a member."""
+        """Stop treating a peer as a learner, whether or not it has become a member."""
         if self.learners.pop(name, None) is not None:
             self._update()
 
@@ -97,17 +106,19 @@ class Membership:
         state = self._state
         for name, peer in list(self.removed_peers.items()):
             if peer.removal_index <= min(state.library.commit_index, match_index(name)):
-                notice = _REMOVAL_NOTICE_HEARTBEATS * state.timeouts.heartbeat
-                peer.disconnect_at = min(peer.disconnect_at, now() + notice)
+                notice_seconds = _REMOVAL_NOTICE_HEARTBEATS * state.timeouts.heartbeat
+                peer.disconnect_at = min(peer.disconnect_at, now() + notice_seconds)
             if now() >= peer.disconnect_at:
                 del self.removed_peers[name]
                 self._update()
 
     def _update(self) -> None:
         state = self._state
-        prompt = {name: peer.address for name, peer in self.removed_peers.items()} | self.learners | self.voters
-        observers = dict(state.configuration.observers) if state.is_voter else {}
-        addresses = observers | prompt
+        prompt_addresses = (
+            {name: peer.address for name, peer in self.removed_peers.items()} | self.learners | self.voters
+        )
+        observer_addresses = dict(state.configuration.observers) if state.is_voter else {}
+        addresses = observer_addresses | prompt_addresses
         addresses.pop(state.name, None)
         for name in sorted(self._addresses.keys() - addresses.keys()):
             state.network.remove_peer(name)
@@ -116,6 +127,6 @@ class Membership:
             if self._addresses.get(name) != address:
                 state.network.add_peer(name, address)
         self._addresses = addresses
-        self.prompt_followers = tuple(sorted(prompt.keys() - {state.name}))
-        self.paced_followers = tuple(sorted(addresses.keys() - prompt.keys()))
+        self.prompt_followers = tuple(sorted(prompt_addresses.keys() - {state.name}))
+        self.paced_followers = tuple(sorted(addresses.keys() - prompt_addresses.keys()))
         self._on_followers_change()

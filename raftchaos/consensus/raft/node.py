@@ -1,7 +1,8 @@
 """The Raft node, which routes messages to PySyncObj and defines the order of work in a tick.
 
-A *tick* is one pass over all pending work. "The library" is PySyncObj, and `corrections` enforces the rules of Raft
-that the library would break.
+A *tick* is one pass over all pending work. "The library" is the Raft implementation PySyncObj, and `corrections`
+enforces the rules of Raft that the library would break. The *journal* holds the log, the snapshot and the vote. The
+*owner* is the object that runs the node and holds the state machine.
 """
 
 from __future__ import annotations
@@ -141,7 +142,8 @@ class RaftNode:
         state = self.state
         state.journal.flush()  # The leader is waiting for this sync, so it starts before entries are applied.
         self._run_library(state.library.tick)
-        # The only voter will sync its no-op entry itself, which it cannot do while a thread is writing.
+        # If this peer is the only voter, the election ends with a blocking sync of the journal. That sync is impossible
+        # while the writer thread is busy, so the election has to wait.
         if self.election_timer.election_is_due() and not (state.is_only_voter and state.journal.is_writing):
             self._run_library(state.library.start_election)
             corrections.sync_before_committing_alone(state)
@@ -194,8 +196,8 @@ class RaftNode:
         if state.role is self._handled_role and state.term == self._handled_term:
             return
         was_leader = self._handled_role is Role.LEADER
-        # A new term alone must not restart a follower's timer. Otherwise a candidate that cannot win could block
-        # elections.
+        # A new term alone must not restart a follower's election timer. Otherwise a candidate that cannot win could
+        # keep raising the term, and so prevent the other voters from campaigning.
         if state.role is not Role.FOLLOWER or was_leader:
             self.election_timer.restart()
         else:
@@ -234,7 +236,7 @@ class RaftNode:
         return True
 
     def forward_command(self, request_id: str, command: bytes, attempt: int) -> None:
-        """Have the library forward a command to the leader. A refusal echoes `attempt`."""
+        """Have the library forward a command to the leader. If the leader refuses it, the refusal carries `attempt`."""
         self._forwarding_attempts[request_id] = attempt
         self._commands.apply_command(request_id, self._wall_ms(), command)
         self.state.owner.wake()
@@ -245,7 +247,7 @@ class RaftNode:
         self.state.owner.wake()
 
     def _forwarding_attempt(self, payload: bytes) -> int | None:
-        """Return the attempt under which a queued entry is forwarded, or None if it must not be.
+        """Return the attempt number with which to forward a queued entry, or None if the entry must not be forwarded.
 
         A leader that has just been deposed may still have leader-only commands and membership changes in the queue.
         """
@@ -254,12 +256,12 @@ class RaftNode:
         return self._forwarding_attempts.pop(Call.decode(payload).request_id, None)
 
     def _on_forwarded_command(self, sender: str, message: Message) -> None:
-        """Queue another peer's command. Only a refusal is answered, because success shows in the log."""
+        """Queue another peer's command. Only a refusal gets a reply: the sender sees an accepted command in the log."""
         call = Call.decode(message["command"])
-        fits = (
+        is_within_limits = (
             len(call.command) <= limits.MAX_COMMAND_BYTES and 0 < len(call.request_id) <= limits.MAX_REQUEST_ID_LENGTH
         )
-        if fits and self.leader.admit(len(call.command)):
+        if is_within_limits and self.leader.admit(len(call.command)):
             self.state.library.queue_entry(call._replace(wall_ms=self._wall_ms()).encode())
         else:
             refusal = {"type": "command_refused", "request_id": call.request_id, "attempt": message["attempt"]}
@@ -328,7 +330,8 @@ class RaftNode:
     def _on_append_entries(self, leader: str, message: Message) -> None:
         state = self.state
         if state.role is Role.CANDIDATE:
-            # The library would step down as well, but the follower's state has to be reset before the message.
+            # The library would step down by itself on this message. An empty heartbeat makes it step down first, so
+            # that the follower's state can be reset before the real message is handled.
             heartbeat = {"type": "append_entries", "term": state.term, "commit_index": 0}
             state.library.deliver(leader, heartbeat)
             self._handle_role_change()
@@ -344,7 +347,8 @@ class RaftNode:
         self.flow_control.on_reply(follower, message)
 
     def _on_request_vote(self, candidate: str, message: Message) -> None:
-        # Even an observer votes when asked: the candidate may know of a promotion that this peer has not received yet.
+        # Even an observer (a non-voting member) votes when asked, because the candidate may know of a promotion that
+        # this peer has not received yet.
         state = self.state
         if state.journal.recovering:
             return

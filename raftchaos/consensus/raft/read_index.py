@@ -1,7 +1,7 @@
-"""Linearizable reads without a write to the log: the ReadIndex protocol (Ongaro's dissertation, 6.4).
+"""Linearizable reads without a write to the Raft log: the ReadIndex protocol (Ongaro's dissertation, 6.4).
 
-A deposed leader may not know that it has been replaced. Before it answers a read, it therefore pings the voters, and
-waits until a majority has answered in its own term. Concurrent reads share one round of pings.
+A deposed leader may not know that it has been replaced. Before a leader answers a read, it therefore pings the voters,
+and waits until a majority has answered in the leader's term. Concurrent reads share one *round* of pings.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ class ReadIndex:
         state = self._state
         if not self._pending:
             return
-        # A round is repeated because a voter may have missed it: it was disconnected, recovering, or not yet a voter.
+        # The round is also repeated after each heartbeat interval, because a voter may have missed it. The voter may
+        # have been disconnected, recovering from a loss of data, or not yet a voter.
         if self._pending[-1].round > self._round or now() >= self._round_started_at + state.timeouts.heartbeat:
             self._round += 1
             self._round_started_at = now()
@@ -65,8 +66,8 @@ class ReadIndex:
             self._pending.popleft().callback(None)
 
     def _is_confirmed(self, round_number: int) -> bool:
-        answered = {name for name, latest in self._answered_round.items() if latest >= round_number}
-        return self._state.is_majority(answered | {self._state.name})
+        answering_voters = {name for name, latest_round in self._answered_round.items() if latest_round >= round_number}
+        return self._state.is_majority(answering_voters | {self._state.name})
 
     def on_ping(self, leader: str, message: Message) -> None:
         """Confirm that this peer knows of no later term. A peer that lost data cannot be sure, and stays silent."""

@@ -1,7 +1,7 @@
-"""When PySyncObj takes a snapshot, what the snapshot holds, and how a received snapshot is installed.
+"""Raft snapshots: when the library PySyncObj takes one, what it holds, and how a received one is installed.
 
-The library writes, sends and receives snapshots through a working file that it never syncs. The journal keeps the
-durable copy.
+The library writes, sends and receives snapshots through a *working file* that it never syncs. The *journal*, which
+stores the log, keeps the durable copy. A *tick* is one pass in which the library does its pending work.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raftchaos.errors import DataCorrupt
 logger = logging.getLogger(__name__)
 
 RETRY_AFTER_FULL_DISK: Final = 10.0
-"""Seconds until the next attempt to write a snapshot for which there was no space."""
+"""Seconds to wait before trying again when a snapshot could not be written because the disk was full."""
 
 
 class Snapshots:
@@ -49,9 +49,10 @@ class Snapshots:
     def request_if_due(self) -> None:
         """Ask the library for a snapshot in the coming tick if the log has grown enough."""
         journal = self._state.journal
-        new_entries = self._state.library.applied_index - max(journal.snapshot_index, 1)
-        is_large = new_entries >= self._max_entries or journal.bytes_since_snapshot >= self._max_bytes
-        if is_large and new_entries >= 2 and now() >= self._retry_at:
+        new_entry_count = self._state.library.applied_index - max(journal.snapshot_index, 1)
+        has_grown_enough = new_entry_count >= self._max_entries or journal.bytes_since_snapshot >= self._max_bytes
+        # The library's snapshots begin with the last two applied entries.
+        if has_grown_enough and new_entry_count >= 2 and now() >= self._retry_at:
             self._state.library.request_snapshot()
 
     def write(self, path: Path, previous_entry: LogEntry, last_entry: LogEntry) -> None:
@@ -60,7 +61,8 @@ class Snapshots:
         started_at = now()
         try:
             # The library's own list of members would include uncommitted changes.
-            configuration = state.journal.configuration_at(last_entry[1])
+            _, last_index, _ = last_entry
+            configuration = state.journal.configuration_at(last_index)
             snapshot = Snapshot(previous_entry, last_entry, configuration, state.owner.snapshot())
             _write_private(path, snapshot.encode())
         except Exception as error:
@@ -113,7 +115,8 @@ class Snapshots:
         if not self._chunks.is_next(message):
             return False
         self._loaded = None
-        # With the leader's commit index, the library would commit the entries that the snapshot is about to replace.
+        # The commit index is 0 on purpose. Given the leader's commit index, the library would commit the entries that
+        # the snapshot is about to replace.
         request = {"type": "append_entries", "term": state.term, "commit_index": 0, "serialized": chunk}
         state.library.deliver(leader, request)
         _, _, is_last = chunk

@@ -1,4 +1,9 @@
-"""The state that the parts of a `RaftNode` share, and the node's interfaces to the outside."""
+"""The state that the parts of a `RaftNode` share, and the node's interfaces to the outside.
+
+"The library" is the Raft implementation PySyncObj. A *tick* is one pass over all pending work. The *journal* holds the
+log, the snapshot and the vote. A *configuration* is the list of members as of some log entry. A peer is *recovering*
+while it catches up after a loss of data.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +19,7 @@ from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.core.ports.components import CommittedEntry
 
 LONG_AGO: Final = -math.inf
+"""A time before all others, for events that have not happened yet."""
 
 
 class Network(Protocol):
@@ -75,6 +81,7 @@ class RaftState:
     leader: str | None = None
     """The leader of the current term, while this peer is connected to it."""
     leader_disconnects: int = 0
+    """The number of times that the connection to a leader has broken."""
     no_op_index: int = 0
     """The index of the empty entry with which this peer began its latest term as the leader."""
     connected: set[str] = field(default_factory=set)
@@ -115,7 +122,7 @@ class RaftState:
 
     @property
     def has_outdated_configuration(self) -> bool:
-        """Whether another peer has proved that the members have changed since this peer's configuration."""
+        """Whether another peer has reported a committed configuration that is newer than this peer's."""
         return self.newest_committed_configuration > self.configuration.index
 
     @property
@@ -125,7 +132,7 @@ class RaftState:
 
     @property
     def leader_ready(self) -> bool:
-        """Whether this peer leads and has applied an entry of its own term, and with it all earlier ones."""
+        """Whether this peer leads and has applied an entry of its own term, and therefore all earlier entries."""
         return self.role is Role.LEADER and self.library.applied_index >= self.no_op_index
 
     def leads_in(self, term: int) -> bool:

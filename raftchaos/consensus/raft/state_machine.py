@@ -1,4 +1,4 @@
-"""The replicated object, in PySyncObj's sense: the only way in which the node registry and the tasks change."""
+"""The object whose methods the Raft library PySyncObj replicates. Every state change passes through it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from pysyncobj import SyncObjConsumer, replicated
 class ReplicatedCommands(SyncObjConsumer):
     """The `@replicated` methods of a peer.
 
-    Calling one of them only queues the call. PySyncObj appends it to the log, or forwards it to the leader, and runs
-    the method's body on every peer once the entry is committed. The log identifies a method by its position in
-    alphabetical order (see `entries`), so adding or renaming one changes the format of the log.
+    Calling one of them only queues the call. PySyncObj appends the call to the log, or forwards it to the leader, and
+    runs the method's body on every peer once the entry is committed. The log identifies a method by its position in
+    alphabetical order (see `consensus.entries`), so adding or renaming a method changes the format of the log.
     """
 
     def __init__(
@@ -35,5 +35,9 @@ class ReplicatedCommands(SyncObjConsumer):
 
     @replicated
     def confirm_recovery(self, request_id: str, wall_ms: int, command: bytes) -> None:
-        """Change nothing. A peer restored from a backup has caught up once it applies its own such entry."""
+        """Mark a point in the log without changing the state.
+
+        A peer that was restored from a backup proposes this call. Once the peer has applied its own call, it has caught
+        up with the cluster.
+        """
         self._on_recovery_confirmed(request_id)

@@ -1,4 +1,6 @@
-"""Creating and opening the files of a Raft replica: its log, its snapshot, and its term and vote."""
+"""Creating and opening the *journal* of a Raft replica: the files that hold its log, its snapshot, and its term and
+vote.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,11 @@ from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.files import corruption_error, sync_directory, write_synced
 
 _LOWEST_SNAPSHOT_INDEX: Final = 3
-"""A log that begins with a snapshot must not include entry 1, or joining peers would match it without the snapshot."""
+"""The lowest index of an initial snapshot.
+
+A snapshot holds the entry at its index and the one before. Neither may be entry 1, which all logs share: a joining
+peer's log would match at that entry, and the peer would never be sent the snapshot.
+"""
 
 
 def raft_directory(data_dir: Path) -> Path:
@@ -31,7 +37,8 @@ def exists(data_dir: Path) -> bool:
 def create_founder(data_dir: Path, *, cluster_id: str, name: str, address: str) -> None:
     """Create the files of the only voter of a new cluster. Raises the errors of `create_files`."""
     add_self = MemberChange(VOTER_CHANGE, "add", name, address)
-    create_files(data_dir, cluster_id=cluster_id, name=name, entries=[FIRST_ENTRY, (add_self.encode(), 2, 0)])
+    second_entry = (add_self.encode(), 2, 0)  # Payload, index and term.
+    create_files(data_dir, cluster_id=cluster_id, name=name, entries=[FIRST_ENTRY, second_entry])
 
 
 def create_joiner(data_dir: Path, *, cluster_id: str, name: str, peers: Mapping[str, str]) -> None:
@@ -45,7 +52,12 @@ def create_from_state(data_dir: Path, *, cluster_id: str, name: str, address: st
     `index` is the last entry that the state includes. Raises the errors of `create_files`.
     """
     index = max(index, _LOWEST_SNAPSHOT_INDEX)
-    snapshot = Snapshot((NO_OP, index - 1, 0), (NO_OP, index, 0), Configuration({name: address}, {}, index), state)
+    snapshot = Snapshot(
+        previous_entry=(NO_OP, index - 1, 0),
+        last_entry=(NO_OP, index, 0),
+        configuration=Configuration(voters={name: address}, observers={}, index=index),
+        state=state,
+    )
     create_files(data_dir, cluster_id=cluster_id, name=name, entries=[], snapshot=snapshot)
 
 
@@ -68,17 +80,19 @@ def create_files(
     if directory.exists():
         raise Conflict(f"{directory} already exists: this peer has been part of a cluster")
     header = LogHeader(cluster_id, name, dict(initial_peers or {}), 0 if snapshot is None else snapshot.index)
-    staging = data_dir / "raft.new"
+    staging_directory = data_dir / "raft.new"
     try:
-        if staging.exists():
-            shutil.rmtree(staging)
-        staging.mkdir(mode=0o700, parents=True)
-        HardStateFile.create(staging / "vote")
-        write_synced(staging / "log", encode_log(header, Batch(sequence=0, commit_index=1, entries=list(entries))))
+        if staging_directory.exists():
+            shutil.rmtree(staging_directory)
+        staging_directory.mkdir(mode=0o700, parents=True)
+        HardStateFile.create(staging_directory / "vote")
+        write_synced(
+            staging_directory / "log", encode_log(header, Batch(sequence=0, commit_index=1, entries=list(entries)))
+        )
         if snapshot is not None:
-            write_synced(staging / "snapshot", snapshot.encode())
-        sync_directory(staging)
-        staging.rename(directory)
+            write_synced(staging_directory / "snapshot", snapshot.encode())
+        sync_directory(staging_directory)
+        staging_directory.rename(directory)
         sync_directory(data_dir)
     except OSError as error:
         raise HostEnvironmentError(

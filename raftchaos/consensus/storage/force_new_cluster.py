@@ -1,4 +1,7 @@
-"""Turning the files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`."""
+"""Turns the Raft files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`.
+
+The *journal* holds the peer's log and vote. An *observer* is a member that does not vote.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,8 @@ def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
         journal.setRaftCommitIndex(journal.last_index)
         journal.move_to_cluster(cluster_id)
         journal.sync()
-        # Whatever this peer has forgotten belonged to the old cluster.
+        # If the peer was recovering from a loss of data, the lost data belonged to the old cluster and no longer
+        # matters.
         journal.set_recovering(False)
 
 

@@ -1,7 +1,7 @@
 """The file `vote`: Raft's term and vote, and the evidence that the folder has not been restored from a backup.
 
-The file has two slots of one sector each, and every write overwrites the older slot in place. A voter can therefore
-vote even when its disk is full, and an interrupted write leaves the previous state intact.
+The file has two *slots* of one disk sector each, and every write overwrites the older slot in place. A voter can
+therefore vote even when its disk is full, and an interrupted write leaves the previous state intact.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from raftchaos.records.record import Record, pack, unpack
 SLOT_SIZE: Final = 512
 """One sector, which a disk writes completely or not at all."""
 SLOT_DISTANCE: Final = 4096
-"""The physical block size of current disks. Writing one slot must not rewrite the other."""
+"""The distance between the slots in bytes.
+
+This is the physical block size of current disks, so writing one slot does not rewrite the other.
+"""
 
 # From statx(2). Python's os.stat does not report a file's birth time on Linux.
 _STATX_BTIME: Final = 0x800
@@ -36,13 +39,13 @@ class HardState(Record, frozen=True):
     """The content of one slot."""
 
     write_count: int = 0
-    """Identifies the newer slot."""
+    """The number of writes so far, which shows which slot is newer."""
     term: int = 0
     voted_for: str | None = None
     recovering: bool = False
     """Whether the files may lack votes or entries that this peer has acknowledged. The flag survives restarts."""
     file_id: str = ""
-    """The `file_identity` of the file that this state was written to. In a copy it no longer matches."""
+    """The `file_identity` of the file that this state was written to. In a copy of the file, the two differ."""
 
     def encode(self) -> bytes:
         """Return the content of a slot."""
@@ -63,14 +66,14 @@ class HardState(Record, frozen=True):
 
 
 def file_identity(descriptor: int) -> str:
-    """Return the inode number and birth time of an open file. Every copy of the file differs in one of them."""
+    """Return the inode number and birth time of an open file. Every copy of the file differs in at least one."""
     birth_ns = 0
-    result = ctypes.create_string_buffer(_STATX_SIZE)
+    statx_buffer = ctypes.create_string_buffer(_STATX_SIZE)
     statx = getattr(ctypes.CDLL(None), "statx", None)
-    if statx is not None and statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, result) == 0:
-        (filled_fields,) = struct.unpack_from("=I", result, 0)
+    if statx is not None and statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, statx_buffer) == 0:
+        (filled_fields,) = struct.unpack_from("=I", statx_buffer, 0)
         if filled_fields & _STATX_BTIME:
-            seconds, nanoseconds = struct.unpack_from("=qI", result, _STATX_BTIME_OFFSET)
+            seconds, nanoseconds = struct.unpack_from("=qI", statx_buffer, _STATX_BTIME_OFFSET)
             birth_ns = seconds * 10**9 + nanoseconds
     return f"{os.fstat(descriptor).st_ino}-{birth_ns}"
 
@@ -125,9 +128,10 @@ class HardStateFile:
         return newest
 
     def detect_restore(self, *, log_is_older: bool) -> None:
-        """Mark the peer as recovering if this file is a copy or the log was rolled back. Called at each start.
+        """Mark the peer as recovering if this file is a copy or the log was rolled back. Call this at each start.
 
-        This write and the one that ends the recovery also repair a damaged slot.
+        A damaged slot gets repaired along the way: this call writes one slot, and the end of the recovery writes the
+        other.
         """
         file_id = file_identity(self._descriptor)
         is_copy = self.state.file_id != file_id

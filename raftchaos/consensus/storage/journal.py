@@ -1,4 +1,7 @@
-"""The log, the snapshot and the hard state in memory, behind PySyncObj's `Journal` interface."""
+"""A Raft peer's log, snapshot, term and vote in memory, behind the `Journal` interface of the library PySyncObj.
+
+A log entry is the tuple (payload, index, term). A *configuration* is the list of members as of some entry.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,10 @@ from raftchaos.consensus.entries import MEMBER_CHANGES, NO_MEMBERS, Configuratio
 from raftchaos.consensus.storage.snapshot import Snapshot
 
 TRAILING_ENTRIES = 1_000
-"""Entries that stay in memory after a compaction, so that a follower that lags a little needs no snapshot."""
+"""The number of entries that stay in memory after a compaction, so that a slightly lagging follower needs no snapshot.
+"""
 TRAILING_BYTES = 4 * 1024 * 1024
-"""The largest total size of those entries."""
+"""The largest total size of the entries that stay in memory after a compaction."""
 
 
 class MemoryJournal(Journal):
@@ -47,17 +51,19 @@ class MemoryJournal(Journal):
         for entry in entries:
             self._append(entry)
         self.stable_index = self.last_index
-        """Entries up to this index survive a power cut. No acknowledgment may go beyond it."""
+        """Entries up to this index survive a power cut. No later entry may be acknowledged."""
 
     @property
     def first_index(self) -> int:
         """The index of the oldest entry in memory."""
-        return self.entries[0][1]
+        _, index, _ = self.entries[0]
+        return index
 
     @property
     def last_index(self) -> int:
         """The index of the newest entry."""
-        return self.entries[-1][1]
+        _, index, _ = self.entries[-1]
+        return index
 
     @property
     def last_position(self) -> tuple[int, int]:
@@ -73,7 +79,7 @@ class MemoryJournal(Journal):
     @property
     def is_synced(self) -> bool:
         """Whether every entry has been synced to disk."""
-        return self.stable_index >= self.entries[-1][1]
+        return self.stable_index >= self.last_index
 
     @property
     def is_writing(self) -> bool:
@@ -86,7 +92,7 @@ class MemoryJournal(Journal):
         return self.configurations[-1]
 
     def configuration_at(self, index: int) -> Configuration:
-        """Return the configuration as of an entry that is not older than the snapshot."""
+        """Return the configuration as of the entry `index`, which must not be older than the snapshot."""
         for configuration in reversed(self.configurations):
             if configuration.index <= index:
                 return configuration
@@ -94,22 +100,29 @@ class MemoryJournal(Journal):
 
     def term_at(self, index: int) -> int:
         """Return the term of an entry between `first_index` and `last_index`."""
-        return self.entries[index - self.entries[0][1]][2]
+        _, _, term = self.entries[index - self.first_index]
+        return term
 
     def contains(self, index: int, term: int) -> bool:
-        """Return whether the log has this entry. Compacted entries were committed, so they match every leader's."""
-        if index < self.entries[0][1]:
+        """Return whether the log has the entry with this index and term.
+
+        An entry that was compacted counts as present: it was committed, so it matches the log of every leader.
+        """
+        if index < self.first_index:
             return True
-        return index <= self.entries[-1][1] and self.term_at(index) == term
+        return index <= self.last_index and self.term_at(index) == term
 
     def size_after(self, index: int) -> int:
         """Return the total size in bytes of the payloads after an entry."""
-        return sum(len(entry[0]) for entry in self.entries[max(0, index + 1 - self.first_index) :])
+        position = max(0, index + 1 - self.first_index)
+        return sum(len(payload) for payload, _, _ in self.entries[position:])
 
     def set_snapshot(self, snapshot: Snapshot) -> None:
         """Adopt a snapshot that PySyncObj has taken or installed. It is stored by the next `flush`."""
         self.snapshot = snapshot
-        later_configurations = [each for each in self.configurations if each.index > snapshot.index]
+        later_configurations = [
+            configuration for configuration in self.configurations if configuration.index > snapshot.index
+        ]
         self.configurations = [snapshot.configuration, *later_configurations]
         self.bytes_since_snapshot = self.size_after(snapshot.index)
 
@@ -151,9 +164,10 @@ class MemoryJournal(Journal):
     def deleteEntriesTo(self, entryTo: int) -> None:
         """Forget the entries before this position, except for the last few; see `TRAILING_ENTRIES`."""
         position = max(0, entryTo - self.trailing_entries)
-        trail_bytes = sum(len(entry[0]) for entry in self.entries[position:entryTo])
-        while trail_bytes > TRAILING_BYTES:
-            trail_bytes -= len(self.entries[position][0])
+        trailing_bytes = sum(len(payload) for payload, _, _ in self.entries[position:entryTo])
+        while trailing_bytes > TRAILING_BYTES:
+            payload, _, _ = self.entries[position]
+            trailing_bytes -= len(payload)
             position += 1
         del self.entries[:position]
 

@@ -1,7 +1,10 @@
-"""An empty file whose name holds the sequence number of the log's last synced batch, to detect a restored backup.
+"""A marker file that detects when the Raft log has been restored from a backup.
 
-A backup that is copied over the data directory replaces the content of every file, but it cannot undo a rename. The
-newer marker then remains beside the backup's marker, and shows that the log has been rolled back.
+The log is written in numbered *batches*. The marker is an empty file whose name holds the sequence number of the last
+synced batch.
+
+Copying a backup over the data directory replaces the content of every file, but does not undo a rename. The newer
+marker then remains beside the backup's marker, and shows that the log has been rolled back.
 """
 
 from __future__ import annotations
@@ -28,16 +31,16 @@ class SequenceMarker:
 
     @property
     def highest_sequence(self) -> int:
-        """The latest batch that any marker names, or 0."""
+        """The highest sequence number in the name of any marker, or 0."""
         return max(self._sequences, default=0)
 
     def _path(self, sequence: int) -> str:
         return f"{self._path_prefix}{sequence}"
 
     def move_to(self, sequence: int) -> None:
-        """Replace all markers with one for this batch.
+        """Replace all markers with one for the batch `sequence`.
 
-        A failure is logged once, because the log is safe without a marker.
+        A failure is not raised, because the log is safe without a marker. Only the first failure is logged.
         """
         path = self._path(sequence)
         try:

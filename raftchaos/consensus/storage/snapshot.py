@@ -1,4 +1,4 @@
-"""The content of a snapshot, on disk and on the network."""
+"""The content of a Raft snapshot, on disk and on the network."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ class Snapshot(Record, frozen=True):
     """The replicated state after a committed entry."""
 
     previous_entry: LogEntry
+    """The entry before `last_entry`. The Raft library PySyncObj needs both, and begins its log with them."""
     last_entry: LogEntry
-    """The last entry that the state includes. PySyncObj's log begins with this entry and the one before it."""
+    """The last entry that the state includes."""
     configuration: Configuration
     """The members as of `last_entry`."""
     state: bytes
@@ -22,12 +23,14 @@ class Snapshot(Record, frozen=True):
     @property
     def index(self) -> int:
         """The index of the last entry that the state includes."""
-        return self.last_entry[1]
+        _, index, _ = self.last_entry
+        return index
 
     @property
     def term(self) -> int:
-        """The term of that entry."""
-        return self.last_entry[2]
+        """The term of the last entry that the state includes."""
+        _, _, term = self.last_entry
+        return term
 
     def encode(self) -> bytes:
         """Return the content of a snapshot file, with its format version and checksum."""

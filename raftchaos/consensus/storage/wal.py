@@ -1,9 +1,14 @@
-"""The durable journal: a write-ahead log with group commit, and the snapshot that it follows.
+"""The durable Raft journal: a write-ahead log with group commit, and the snapshot that precedes the log.
 
-The file `log` holds a header and then one checksummed record (`records.checksummed`) for each batch of changes. One
-thread at a time writes and syncs a batch; entries that are added meanwhile form the next one, so the event loop never
-waits for the log. A *checkpoint* stores a new snapshot and replaces the log with the entries after it. Both files are
-written under other names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
+The file `log` holds a header and then one checksummed record (`records.checksummed`) for each *batch* of changes. A
+thread writes and syncs one batch at a time. Entries that are added meanwhile form the next batch, so the event loop
+never waits for the disk.
+
+A *checkpoint* stores a new snapshot and replaces the log with the entries after that snapshot. Both files are written
+under temporary names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
+
+The methods with camel-case names are called by the Raft library PySyncObj. A log entry is the tuple (payload, index,
+term).
 """
 
 from __future__ import annotations
@@ -88,19 +93,22 @@ def _parse_log(data: bytes) -> _LogContent:
     records = list(checksummed.iter_records(data[len(RAFT_LOG.header) :], len(RAFT_LOG.header)))
     if len(records) < 2:
         raise ValueError("its header or its first batch is missing")
-    header = unpack(records[0][1], LogHeader)
+    _, header_body = records[0]
+    header = unpack(header_body, LogHeader)
     entries: list[LogEntry] = []
     for _, body in records[1:]:
         batch = unpack(body, Batch)
         for entry in batch.entries:
-            position = entry[1] - header.snapshot_index - 1
+            _, index, _ = entry
+            position = index - header.snapshot_index - 1
             if not 0 <= position <= len(entries):
-                raise ValueError(f"entry {entry[1]} follows entry {header.snapshot_index + len(entries)}")
+                raise ValueError(f"entry {index} follows entry {header.snapshot_index + len(entries)}")
             entries[position:] = [entry]
     last_index = header.snapshot_index + len(entries)
     if batch.commit_index > last_index:
         raise ValueError(f"it ends with entry {last_index}, but entry {batch.commit_index} was committed")
-    return _LogContent(header, replace(batch, entries=entries), valid_bytes=records[-1][0])
+    last_record_end, _ = records[-1]
+    return _LogContent(header, replace(batch, entries=entries), valid_bytes=last_record_end)
 
 
 def _read_snapshot(path: Path) -> Snapshot | None:
@@ -120,7 +128,10 @@ class _Checkpoint:
     snapshot: Snapshot | None
     log_content: bytes
     required: bool
-    """Whether the old log can no longer be continued. If it can, a full disk only postpones the checkpoint."""
+    """Whether the checkpoint is needed because the old log cannot be continued.
+
+    If it is not, a full disk only postpones the checkpoint.
+    """
 
 
 @dataclass(slots=True)
@@ -136,7 +147,10 @@ class PendingWrite:
 
 
 class DurableJournal(MemoryJournal):
-    """A journal in the files of a folder. Methods that write raise OSError, after which it must not be used."""
+    """A journal that is stored in the files of a folder.
+
+    Methods that write may raise `OSError`, after which the journal must not be used.
+    """
 
     def __init__(self, directory: Path, *, cluster_id: str | None, name: str) -> None:
         """Load the files. Nothing is changed unless all of them pass their checks.
@@ -159,19 +173,19 @@ class DurableJournal(MemoryJournal):
         self._commit_index_due = False
         self._checkpoint_due = False
 
-        self.header, stored, valid_bytes = _read_log(self.path)
+        self.header, stored_batch, valid_bytes = _read_log(self.path)
         self._check_owner(cluster_id, name)
         snapshot = _read_snapshot(self.snapshot_path)
-        later_entries = self._entries_after(snapshot, stored.entries)
+        later_entries = self._entries_after(snapshot, stored_batch.entries)
         try:
             super().__init__(later_entries or [], snapshot)
         except ValueError as error:
             raise files.corruption_error(self.path, f"a membership change is invalid: {error}") from None
         self._checkpoint_required = later_entries is None
         self.initial_peers = self.header.initial_peers
-        self.commit_index = max(self.commit_index, stored.commit_index)
+        self.commit_index = max(self.commit_index, stored_batch.commit_index)
         self._written_commit_index = self.commit_index
-        self._sequence = stored.sequence
+        self._sequence = stored_batch.sequence
         self._marker = SequenceMarker(directory)
 
         self._hard_state = HardStateFile(directory / "vote")
@@ -195,16 +209,18 @@ class DurableJournal(MemoryJournal):
 
         The log is older than the snapshot if the peer stopped between the two renames of a checkpoint.
         """
-        covered = (0 if snapshot is None else snapshot.index) - self.header.snapshot_index
-        if covered < 0:
+        # This is the number of entries at the start of the log that the snapshot already includes.
+        covered_count = (0 if snapshot is None else snapshot.index) - self.header.snapshot_index
+        if covered_count < 0:
             problem = "it is missing" if snapshot is None else f"it ends with entry {snapshot.index}"
             first_index = self.header.snapshot_index + 1
             raise files.corruption_error(self.snapshot_path, f"{problem}, but the log begins with entry {first_index}")
-        if snapshot is None or covered == 0:
+        if snapshot is None or covered_count == 0:
             return entries
-        if covered <= len(entries) and entries[covered - 1][2] == snapshot.term:
-            return entries[covered:]
-        return None
+        if covered_count > len(entries):
+            return None
+        _, _, last_covered_term = entries[covered_count - 1]
+        return entries[covered_count:] if last_covered_term == snapshot.term else None
 
     def _resume(self, valid_bytes: int) -> None:
         self.term = self._hard_state.state.term
@@ -235,7 +251,9 @@ class DurableJournal(MemoryJournal):
     def deleteEntriesFrom(self, entryFrom: int) -> None:
         """Delete the entry at this position and all later ones. On disk, the entries added next replace them."""
         super().deleteEntriesFrom(entryFrom)
-        self._unwritten = [entry for entry in self._unwritten if entry[1] <= self.last_index]
+        self._unwritten = [
+            (payload, index, term) for payload, index, term in self._unwritten if index <= self.last_index
+        ]
         if self.pending_write is not None:
             self.pending_write.last_index = min(self.pending_write.last_index, self.last_index)
 
@@ -262,7 +280,7 @@ class DurableJournal(MemoryJournal):
         super().set_recovering(recovering)
 
     def onOneSecondTimer(self) -> None:
-        """Store the commit index periodically, so that a restarted peer shows its state before it finds a leader."""
+        """Store the commit index periodically, so that a restarted peer can show its state before it finds a leader."""
         self._commit_index_due = self.commit_index != self._written_commit_index
 
     def move_to_cluster(self, cluster_id: str) -> None:
@@ -310,7 +328,7 @@ class DurableJournal(MemoryJournal):
         run(lambda: self._write(write), self._finish_write)
 
     def _write(self, write: PendingWrite) -> None:
-        """Run in the writing thread, which owns the descriptor until it is done."""
+        """Write and sync a batch. This runs in the writer thread, which owns the file descriptor until it returns."""
         if write.checkpoint is not None and self._stage(write.checkpoint):
             self._switch_files(write.checkpoint)
         else:
@@ -336,7 +354,7 @@ class DurableJournal(MemoryJournal):
 
     def _switch_files(self, checkpoint: _Checkpoint) -> None:
         if checkpoint.snapshot is not None:
-            # The snapshot must be durable before the log that replaces its entries.
+            # The new log omits the entries in the snapshot, so the snapshot must be durable first.
             _staged(self.snapshot_path).rename(self.snapshot_path)
             files.sync_directory(self.path.parent)
         _staged(self.path).rename(self.path)

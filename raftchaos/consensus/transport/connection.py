@@ -1,4 +1,7 @@
-"""A connection on the Raft port, which turns bytes into frames of bounded size."""
+"""A connection between two Raft peers, which turns bytes into frames of bounded size.
+
+The first frame is the *handshake*, in which the other side identifies itself. An empty frame is a keepalive.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from raftchaos.records import wire
 
 KEEPALIVE: Final = wire.frame(b"")
 MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES
-"""A peer that leaves this much unread loses its connection. The limit must exceed the size of a snapshot."""
+"""A connection is closed if more than this many bytes wait to be sent. The limit must exceed the size of a snapshot."""
 
 
 class ConnectionOwner(Protocol):
@@ -35,7 +38,10 @@ class ConnectionOwner(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """An outgoing connection to a named peer, or an incoming one whose peer is None until the handshake."""
+    """A connection to another peer.
+
+    `peer` is the other side's name. For an incoming connection, it is None until the handshake.
+    """
 
     def __init__(self, owner: ConnectionOwner, peer: str | None) -> None:
         self.peer = peer
@@ -115,7 +121,10 @@ class Connection(asyncio.Protocol):
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     def send(self, bodies: list[bytes]) -> bool:
-        """Send frames. Return False if one is too large, the connection is closing, or the peer does not read."""
+        """Send frames.
+
+        Returns False if a frame is too large, the connection is closing, or the other side has stopped reading.
+        """
         if self.is_closing or max(map(len, bodies)) > limits.MAX_RAFT_FRAME_BYTES:
             return False
         if self.unsent_bytes > MAX_UNSENT_BYTES:
@@ -143,8 +152,8 @@ class Connection(asyncio.Protocol):
     def abandon(self) -> None:
         """End a connection attempt, whether or not it has connected.
 
-        If an attempt is canceled at the moment it connects, uvloop closes the socket without calling
-        `connection_lost`, and the peer would count as connected forever.
+        If an attempt is canceled at the moment it connects, uvloop closes the socket without calling `connection_lost`.
+        This method then makes the call, because the peer would otherwise count as connected forever.
         """
         self.abort()
         if not self.closed.is_set():

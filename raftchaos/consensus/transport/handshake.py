@@ -1,4 +1,8 @@
-"""The first frame in each direction of a connection, in which a peer identifies itself or rejects the connection."""
+"""The handshake of a connection between Raft peers: the first frame in each direction.
+
+The frame is either a *hello*, in which a peer identifies itself, or a *refusal* of the connection. A *configuration* is
+the list of members as of some log entry.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,12 @@ from raftchaos.records.record import pack, unpack
 logger = logging.getLogger(__name__)
 
 PROTOCOL: Final = 2
-"""The version of `messages.SCHEMA` and of the entries in it. Peers with different versions do not connect."""
+"""The version of the messages (`messages.SCHEMA`) and log entries. Peers with different versions do not connect."""
 MAX_HELLO_BYTES: Final = 4_096
 NOT_A_MEMBER: Final = "not a member of this cluster"
-"""The refusal reason that tells a peer that it was removed while it was disconnected."""
+"""The reason of the refusal from which a peer learns that it was removed while it was disconnected."""
 _LOGGED_PER_HOST_AND_MINUTE: Final = 20
+_MAX_REASON_LENGTH: Final = 200
 
 _NonEmpty = Annotated[str, Meta(min_length=1)]
 
@@ -33,6 +38,7 @@ class PeerIdentity(Struct, frozen=True):
     name: _NonEmpty
     directory_id: _NonEmpty
     incarnation: int
+    """A counter that increases every time the peer starts."""
     address: _NonEmpty
 
 
@@ -77,7 +83,7 @@ def parse_hello(body: bytes) -> Hello:
     """
     greeting: Hello | Refusal = unpack(body, Hello | Refusal)  # type: ignore[arg-type]  # msgspec accepts unions.
     if isinstance(greeting, Refusal):
-        raise HandshakeRefused(greeting.reason[:200], greeting.configuration_index)
+        raise HandshakeRefused(greeting.reason[:_MAX_REASON_LENGTH], greeting.configuration_index)
     try:
         parse_address(greeting.identity.address)
     except UsageError as error:
@@ -105,15 +111,15 @@ class RejectionLog:
 
     def record(self, socket_address: Any, reason: str, detail: str = "") -> None:
         """Log that the connection from a socket address was closed."""
-        is_known = isinstance(socket_address, tuple)
-        host = str(socket_address[0]) if is_known else "unknown address"
+        has_address = isinstance(socket_address, tuple)
+        host = str(socket_address[0]) if has_address else "unknown address"
         count = self._counts.record(host, time.monotonic())
         if count > _LOGGED_PER_HOST_AND_MINUTE:
             return
         if count == _LOGGED_PER_HOST_AND_MINUTE:
             logger.warning("closed many connections to the Raft port from %s; not logging further ones for now", host)
             return
-        source = f"{host}:{socket_address[1]}" if is_known else host
+        source = f"{host}:{socket_address[1]}" if has_address else host
         if reason == NOT_A_MEMBER:
             logger.info(
                 "%s is not a member yet: this is normal while a peer is joining, and the peer will retry", source

@@ -1,4 +1,7 @@
-"""The schema of every message between peers. Nothing else reaches PySyncObj, which does not validate its input."""
+"""The schema of every message between Raft peers.
+
+The Raft library PySyncObj does not validate its input, so only messages that match the schema are passed to it.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +19,14 @@ LIBRARY_MESSAGES: Final[dict[str, _Fields]] = {
     "timeout_now": {"term": int},
     "apply_command": {"command": bytes},
 }
-"""PySyncObj's messages with their own fields."""
+"""The messages of PySyncObj, with the fields that the library defines."""
 
 _ADDED_FIELDS: Final[dict[str, _Fields]] = {
     "append_entries": {"attempt": int},
     "next_node_idx": {"term": int, "attempt": int, "recovering": bool},
     "apply_command": {"attempt": int},
 }
+"""The fields that raftchaos adds to the library's messages."""
 
 _OWN_MESSAGES: Final[dict[str, _Fields]] = {
     "pre_vote": {"term": int, "round": int, "last_log_term": int, "last_log_index": int},
@@ -39,11 +43,14 @@ _OWN_MESSAGES: Final[dict[str, _Fields]] = {
     "remove_me": {},
     "application": {"body": dict},
 }
+"""The messages that raftchaos defines itself."""
 
-SCHEMA: Final = {
+_EXTENDED_LIBRARY_MESSAGES: Final = {
     kind: fields | _ADDED_FIELDS.get(kind, {}) for kind, fields in LIBRARY_MESSAGES.items()
-} | _OWN_MESSAGES
+}
+SCHEMA: Final = _EXTENDED_LIBRARY_MESSAGES | _OWN_MESSAGES
 _CHUNK_FIELDS: Final[_Fields] = {"serialized": tuple, "chunk_number": int}
+"""The additional fields of an `append_entries` message that carries a chunk of a snapshot."""
 
 
 def validate(message: Any) -> dict[str, Any]:
@@ -79,7 +86,8 @@ def _validate_fields(kind: str, message: dict[str, Any], fields: _Fields) -> Non
             raise ValueError(f"{name!r} in a {kind!r} message is missing or has the wrong type")
         if expected_type is int and value < 0:  # type: ignore[operator]  # It was just checked to be an int.
             raise ValueError(f"{name!r} in a {kind!r} message is negative")
-    # The library acts on optional fields of its own, such as those of a split entry.
+    # Unknown fields are rejected because the library would act on some of them, such as those of a split entry. The one
+    # extra field is `type`.
     if len(message) != len(fields) + 1:
         raise ValueError(f"a {kind!r} message has unknown fields")
 

@@ -1,8 +1,9 @@
 """The TCP or TLS connections over which a peer exchanges Raft messages with the other peers.
 
-A new connection has to identify itself in time, in one small frame, as a peer of this cluster; until then, nothing that
-it sends has any effect. There is at most one *current* connection to each peer. Frames are delivered only from the
-current connection, and lost frames are not resent after a reconnect.
+A new connection has to identify itself in time as a peer of this cluster, in one small frame called the *hello*. Until
+then, nothing that the connection sends has any effect. There is at most one *current* connection to each peer. Frames
+are delivered only from the current connection, and lost frames are not resent after a reconnect. A *configuration* is
+the list of members as of some log entry.
 """
 
 from __future__ import annotations
@@ -29,18 +30,22 @@ from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
 logger = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT: Final = 0.25
-"""Seconds to establish a plain TCP connection. Retrying beats waiting a second for the kernel to repeat the SYN."""
+"""Seconds to establish a plain TCP connection.
+
+The timeout is short because a new attempt is faster than waiting a second for the kernel to repeat the SYN.
+"""
 HANDSHAKE_TIMEOUT: Final = 1.0
-"""Seconds for a TLS connection, and again for the hello."""
+"""Seconds to establish a TLS connection. The exchange of hellos then gets the same time again."""
 INITIAL_RETRY_DELAY: Final = 0.05
 MAX_RETRY_DELAY: Final = 0.4
 LOWER_NAME_DELAY: Final = 1.0
-"""Of two peers, the one whose name sorts last connects.
+"""Seconds for which the peer with the lower name waits before it connects.
 
-The other waits this long, then tries in case of a new address.
+Of two peers, the one whose name sorts last normally opens the connection. The other one tries too after this delay, in
+case its own address has changed.
 """
 _ACCEPT_LOOP_TURNS: Final = 4
-"""Turns of the event loop within which an accepted socket gets its protocol object."""
+"""The number of turns of the event loop within which an accepted socket gets its protocol object."""
 
 
 class NetworkListener(Protocol):
@@ -244,7 +249,7 @@ class TcpNetwork:
                 connection.abandon()
 
     def _report_tls_problem(self, name: str, error: BaseException | None) -> None:
-        """Log a failed attempt if TLS caused it. Unlike a peer that is down, such a problem does not go away."""
+        """Log a failed connection attempt if TLS caused it. Such a problem, unlike a peer's downtime, is permanent."""
         if self._tls is None or self._closed or name in self.connections or name not in self.addresses:
             return
         if error is not None:
@@ -328,16 +333,18 @@ class TcpNetwork:
             raise HandshakeRefused(problem)
 
     def _admit(self, connection: Connection, peer: PeerIdentity) -> None:
-        """Raise HandshakeRefused unless the peer is a member, or might have joined without this node's knowledge.
+        """Raise `HandshakeRefused` unless the other peer is a member, or might have joined without this peer's
+        knowledge.
 
-        A peer without a leader may have missed any number of membership changes. A member that has joined since then
-        may be the leader, or may need this peer's vote.
+        While this peer has no leader, it may have missed any number of membership changes. It then accepts unknown
+        peers, because a member that has joined in the meantime may be the leader, or may need this peer's vote.
         """
         may_be_outdated = self._listener.leader is None
         if connection.peer not in (None, peer.name):
             raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} responded")
         if peer.name not in self.addresses:
-            if not may_be_outdated or len(self.connections.keys() - self.addresses.keys()) >= limits.MAX_NODES:
+            unknown_peer_count = len(self.connections.keys() - self.addresses.keys())
+            if not may_be_outdated or unknown_peer_count >= limits.MAX_NODES:
                 raise HandshakeRefused(handshake.NOT_A_MEMBER)
             return
         if self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id and not may_be_outdated:
@@ -355,15 +362,21 @@ class TcpNetwork:
             self._listener.on_status_change()
 
     def _make_current(self, connection: Connection, name: str) -> bool:
-        old = self.connections.get(name)
-        if old is not None:
-            # If both peers have connected at once, both keep the connection that the higher name opened.
-            preferred_is_outgoing = self.identity.name > name
-            old_is_preferred = old.is_outgoing == preferred_is_outgoing != connection.is_outgoing
-            if old_is_preferred and old.peer_incarnation == connection.peer_incarnation and not old.is_closing:
+        old_connection = self.connections.get(name)
+        if old_connection is not None:
+            # If both peers have connected at once, both keep the connection from the peer whose name sorts last.
+            prefers_outgoing = self.identity.name > name
+            old_is_preferred = (
+                old_connection.is_outgoing == prefers_outgoing and connection.is_outgoing != prefers_outgoing
+            )
+            if (
+                old_is_preferred
+                and old_connection.peer_incarnation == connection.peer_incarnation
+                and not old_connection.is_closing
+            ):
                 return False
-            self._forget(old)
-            old.abort()
+            self._forget(old_connection)
+            old_connection.abort()
         self.connections[name] = connection
         self.refused_by.pop(name, None)
         return self._notify(self._listener.on_connected, name)
@@ -401,7 +414,7 @@ class TcpNetwork:
             return False
         try:
             callback(*arguments)
-        except Exception as error:  # noqa: BLE001 - The replica stops and reports it, whatever it is.
+        except Exception as error:  # noqa: BLE001 - Any error must stop the replica, which then reports it.
             self._listener.on_failure(error)
             return False
         return True
@@ -416,7 +429,7 @@ class TcpNetwork:
                 if current_time - connection.received_at > self.idle_timeout:
                     connection.abort()
                 elif name not in self.addresses and self._listener.leader not in (None, name):
-                    connection.close()  # Refusing the peer's next attempt tells it that it is not a member.
+                    connection.close()  # The peer's next attempt is refused, which tells it that it is not a member.
                 elif current_time - connection.written_at > interval:
                     connection.write(KEEPALIVE)
             for connection in list(self._unidentified):

@@ -277,7 +277,9 @@ class InMemoryReplica:
 
     def _check_leads(self) -> None:
         if not self._leads():
-            raise Conflict(f"{self.name} is not the leader; {self._leader() or 'no known peer'} does")
+            leader = self._leader()
+            leader_phrase = f"the leader is {leader}" if leader else "no leader is known"
+            raise Conflict(f"{self.name} is not the leader; {leader_phrase}")
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
         """See ReplicatedLog."""
