@@ -1,14 +1,15 @@
 """The HTTP server infrastructure that all ports of raftchaos share, built on aiohttp.
 
-A peer renews its leases on the same event loop that serves its API, so no client may exhaust its connections, memory or
-CPU time. A *caller* is an authenticated client. Unauthenticated clients get the fewest resources and are the first to
-lose them. Among callers, resources are shared fairly, so a caller that sends too much delays only itself.
+A peer serves its API on the same event loop on which it renews its *lease*, its permission to keep faults active. No
+client may therefore exhaust the peer's connections, memory or CPU time. A *caller* is an authenticated client.
+Unauthenticated clients get the fewest resources and are the first to lose them. Among callers, resources are shared
+fairly, so a caller that sends too much delays only itself.
 
 Modules:
 
 - `server` listens on a port, limits its connections, and chooses which to close when it is full.
 - `bodies` reads request bodies within limits on size and time.
-- `fair_queue` shares scarce slots and CPU time among callers.
+- `fair_queue` shares CPU time, and the capacity for expensive requests, among callers.
 - `validator_pool` validates callers' documents in worker processes with resource limits.
 - `problems` turns exceptions into problem+json responses (RFC 9457).
 

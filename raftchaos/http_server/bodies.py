@@ -1,4 +1,4 @@
-"""Reading of request bodies within limits on size and time, once the caller is authenticated."""
+"""Reads HTTP request bodies within limits on size and time. This happens only after authentication."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_
         web.HTTPRequestTimeout: The body did not arrive in time.
     """
     if "Content-Encoding" in request.headers:
-        raise UsageError("compressed request bodies are not supported", hint="send it without Content-Encoding")
+        raise UsageError("compressed request bodies are not supported", hint="send the body without Content-Encoding")
     content = request.content
     # A body that arrived together with the headers needs no waiting.
     data = content.read_nowait() if content.is_eof() else b""

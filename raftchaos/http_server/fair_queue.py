@@ -1,7 +1,8 @@
 """Fair sharing of a peer's resources among API callers, so that a greedy caller delays only itself.
 
-`SlotPool` shares a fixed number of slots, `CpuBudget` shares CPU time, and `SingleFlight` coalesces concurrent reads. A
-caller is *privileged* if it may do more than read. A *claimant* is the pair `(is_privileged, caller_name)`.
+`SlotPool` shares a fixed number of *slots*, each of which permits one expensive request. `CpuBudget` shares CPU time,
+and `SingleFlight` coalesces concurrent reads. A caller is *privileged* if it may do more than read. A *claimant* is the
+pair `(is_privileged, caller_name)`.
 """
 
 from __future__ import annotations
@@ -17,21 +18,23 @@ from weakref import WeakValueDictionary
 
 from raftchaos.errors import Busy
 
-P = TypeVar("P")
+Slot = TypeVar("Slot")
 T = TypeVar("T")
 
 _CPU_SHARE: Final = 0.2
 """The fraction of the main thread's time that all read-only callers may use together."""
 _BURST_SECONDS: Final = 0.5  # Callers may use this much CPU time in a burst before they have to wait.
-# Event streams keep using CPU time while requests wait, so the debt is capped to keep the wait finite.
+# The debt is the CPU time that callers have used and that has not drained yet. Event streams keep adding to it while
+# requests wait, so it is capped to keep the wait finite.
 _MAX_DEBT_SECONDS: Final = 2.5
 
 
 class SingleFlight(Generic[T]):
     """A read of the machine's state that concurrent callers share (request coalescing).
 
-    Only one read runs at a time, so reverting a fault with the same system tools waits for at most one read, however
-    many callers there are. A caller never gets the result of a read that started before its call.
+    Reading the state and reverting a fault use the same system tools. Only one read runs at a time, so a revert waits
+    for at most one read, however many callers there are. A caller never gets the result of a read that started before
+    its call.
     """
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
@@ -43,12 +46,17 @@ class SingleFlight(Generic[T]):
         """Return the result of a fresh read. The result is shared and must not be mutated."""
         called_at = time.monotonic_ns()
         async with self._lock:
-            if self._latest is None or self._latest[0] <= called_at:
-                self._latest = time.monotonic_ns(), await self._read()
-            return self._latest[1]
+            if self._latest is not None:
+                started_at, result = self._latest
+                if started_at > called_at:
+                    return result
+            started_at = time.monotonic_ns()
+            result = await self._read()
+            self._latest = started_at, result
+            return result
 
 
-def eviction_order(owners: Mapping[P, Hashable]) -> list[P]:
+def eviction_order(owners: Mapping[Slot, Hashable]) -> list[Slot]:
     """Return slots in the order in which to evict them.
 
     The owner with the most slots loses one first, starting with its least recently used slot.
@@ -65,10 +73,10 @@ def eviction_order(owners: Mapping[P, Hashable]) -> list[P]:
 
 
 class SlotPool:
-    """A pool of scarce slots, such as event streams, with preemption.
+    """A pool of scarce slots, such as those for event streams, with preemption.
 
-    When the pool is full, a privileged caller preempts a read-only one. Among equals, the caller with the most slots
-    loses one.
+    When the pool is full, a privileged caller takes a slot away from a read-only caller. Among equally privileged
+    callers, the one with the most slots loses a slot.
     """
 
     def __init__(self) -> None:
@@ -100,11 +108,13 @@ class SlotPool:
     def _preempt_for(self, claimant: tuple[bool, str], capacity: int) -> None:
         """Free a slot by preempting an owner whose priority would still be below the claimant's afterward."""
         slot_counts = Counter(self._owners.values())
-        # Privilege counts first, and then holding fewer slots.
-        claimant_priority = claimant[0], -slot_counts[claimant] - 1
+        # Privileged callers have the higher priority. Among equals, so does the caller with fewer slots.
+        claimant_is_privileged, _ = claimant
+        claimant_priority = claimant_is_privileged, -(slot_counts[claimant] + 1)
         for on_preempt in eviction_order(self._owners):
             owner = self._owners[on_preempt]
-            owner_priority = owner[0], -slot_counts[owner]
+            owner_is_privileged, _ = owner
+            owner_priority = owner_is_privileged, -slot_counts[owner]
             if owner_priority < claimant_priority:
                 del self._owners[on_preempt]
                 on_preempt()
@@ -132,8 +142,8 @@ def _busy_error(capacity: int) -> Busy:
 class CpuBudget:
     """A leaky bucket that delays callers once they use more than their share of a thread's CPU time.
 
-    It protects the main thread, on which a peer also renews its leases. Callers take turns: each has at most one
-    request in the queue.
+    The budget protects the main thread, on which a peer also does time-critical work. Callers take turns: each has at
+    most one request in the queue.
     """
 
     def __init__(self, cpu_share: float = _CPU_SHARE, burst_seconds: float = _BURST_SECONDS) -> None:
@@ -153,8 +163,9 @@ class CpuBudget:
     async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow function in the callers' worker thread, and charge its CPU time to the budget.
 
-        Each caller may run one call at a time, and privileged callers do not wait for the budget. All callers share a
-        single thread, so they never delay the peer's own threaded work, such as saving a halt.
+        Each caller may run one call at a time, and privileged callers do not wait for the budget. The callers have one
+        thread to themselves, so they never delay the peer's own threaded work, such as saving an emergency stop to
+        disk.
         """
         is_privileged, caller = claimant
         async with (
@@ -174,7 +185,7 @@ class CpuBudget:
             await asyncio.sleep(excess_seconds / self._cpu_share)
 
     def charge(self, cpu_seconds: float = 0.0) -> float:
-        """Add CPU seconds to the debt, which drains at the rate of the share, and return the new debt."""
+        """Add CPU seconds to the debt, and return the new debt. The debt drains by `cpu_share` seconds per second."""
         now = time.monotonic()
         remaining_debt = max(self._debt_seconds - self._cpu_share * (now - self._updated_at), 0.0)
         self._debt_seconds = min(remaining_debt + cpu_seconds, _MAX_DEBT_SECONDS)

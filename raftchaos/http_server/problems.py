@@ -47,12 +47,11 @@ def _http_exception_response(request: web.Request, error: web.HTTPException) -> 
     """Return the response for an error of aiohttp itself, such as an unknown path, a wrong method or a large body."""
     path = request.path[:200]
     if isinstance(error, web.HTTPMethodNotAllowed):
-        allowed = ", ".join(sorted(error.allowed_methods))
-        hint = f"use one of: {allowed}"
-        response = problem_response(
-            UsageError(f"found {error.method} {path}, expected {allowed}", hint=hint), status=405
-        )
-        response.headers["Allow"] = allowed
+        allowed_methods = ", ".join(sorted(error.allowed_methods))
+        hint = f"use one of: {allowed_methods}"
+        message = f"the method {error.method} is not allowed for {path}, expected {allowed_methods}"
+        response = problem_response(UsageError(message, hint=hint), status=405)
+        response.headers["Allow"] = allowed_methods
         return response
     if isinstance(error, web.HTTPNotFound):
         return problem_response(

@@ -55,12 +55,19 @@ class HttpServer:
         self._caller_by_connection: dict[web.RequestHandler, str] = {}  # The most recently used connection comes last.
 
     def mark_authenticated(self, request: web.Request, caller: str) -> None:
-        """Record the caller of a request's connection, so that unauthenticated connections are closed before it."""
+        """Record which caller (authenticated client) uses a request's connection.
+
+        Such a connection is closed only after the unauthenticated ones.
+        """
         self._caller_by_connection.pop(request.protocol, None)
         self._caller_by_connection[request.protocol] = caller
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
-        """Listen on every address of `host` and return the port, which the kernel chooses for 0. Raises OSError."""
+        """Listen on every address of `host` and return the port. For port 0, the kernel chooses one.
+
+        Raises:
+            OSError: The address cannot be bound.
+        """
         listener = await self._create_listener(tls)
         return await listener.start(host, port, backlog=BACKLOG)
 
@@ -116,10 +123,10 @@ class HttpServer:
         return self._server()
 
     def _evict_connections(self, min_count: int) -> None:
-        """Close enough connections to admit a new one, and at least `min_count`.
+        """Close enough connections to admit a new one, but at least `min_count`.
 
-        Unauthenticated connections go first, oldest first, followed by those of the caller with the most connections.
-        The newest unauthenticated connections go last, because they may be about to authenticate.
+        Older unauthenticated connections go first, oldest first. Next come the connections of the caller that has the
+        most. The newest unauthenticated connections go last, because they may be about to authenticate.
         """
         assert self._server is not None
         transports = {
@@ -133,18 +140,21 @@ class HttpServer:
         anonymous = [connection for connection in transports if connection not in self._caller_by_connection]
         newest_start = max(len(anonymous) - _max_connections() // _NEW_CONNECTION_DIVISOR, 0)
         order = [*anonymous[:newest_start], *eviction_order(self._caller_by_connection), *anonymous[newest_start:]]
-        excess = len(transports) + 1 - _max_connections()
-        for connection in order[: max(excess, min_count)]:
+        excess_count = len(transports) + 1 - _max_connections()
+        for connection in order[: max(excess_count, min_count)]:
             transports[connection].abort()
 
 
 def _max_connections() -> int:
     """Return the connection limit of one server."""
-    return min(limits.MAX_HTTP_CONNECTIONS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // _FD_SHARE_DIVISOR)
+    descriptor_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(limits.MAX_HTTP_CONNECTIONS, descriptor_limit // _FD_SHARE_DIVISOR)
 
 
 class _ClientErrorFilter(logging.Filter):
-    """A log filter for invalid HTTP and broken connections, with which any client could flood the log."""
+    """A log filter that drops errors about invalid HTTP and broken connections. Any client could flood the log with
+    them.
+    """
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return False for a request that could not be parsed or whose connection has closed."""

@@ -1,8 +1,8 @@
-"""Validation of callers' documents in worker processes, which are killed if they exceed their limits.
+"""Validation of experiment documents in worker processes, which are killed if they exceed their limits.
 
-A document can be expensive to validate, and must not stall the main process. The workers are forked by a *fork server*
-that has all modules loaded. The fork server is started by `prepare`, or else when the first document arrives. The main
-process exchanges only length-prefixed JSON with the workers.
+A *caller* is an authenticated API client. Its document can be expensive to validate, and must not stall the main
+process. The workers are forked by a *fork server* that has all modules loaded. The fork server is started by `prepare`,
+or else when the first document arrives. The main process exchanges only length-prefixed JSON with the workers.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class ValidatorPool:
         if not response:
             raise TooLarge(
                 f"the document is too complex: it takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
-                f"{limits.VALIDATION_MEMORY_BYTES >> 20} MiB to validate"
+                f"{limits.VALIDATION_MEMORY_BYTES // 2**20} MiB to validate"
             )
         if response.startswith(STATUS_INTERNAL_ERROR):
             log.error("a document could not be read: %s", response[1:].decode())
@@ -148,9 +148,7 @@ async def _call_worker(request: bytes) -> bytes:
             connection = None
     response = bytearray()
     try:
-        while len(response) < LENGTH_PREFIX_BYTES or len(response) < LENGTH_PREFIX_BYTES + int.from_bytes(
-            response[:LENGTH_PREFIX_BYTES]
-        ):
+        while not _is_complete(response):
             chunk = await loop.sock_recv(connection, _RECEIVE_BYTES)
             if not chunk:
                 return b""
@@ -164,6 +162,14 @@ async def _call_worker(request: bytes) -> bytes:
         if connection is not None:
             connection.close()
     return bytes(response[LENGTH_PREFIX_BYTES:])
+
+
+def _is_complete(response: bytearray) -> bool:
+    """Return whether a response has its length prefix, and as many bytes as the prefix announces."""
+    if len(response) < LENGTH_PREFIX_BYTES:
+        return False
+    body_bytes = int.from_bytes(response[:LENGTH_PREFIX_BYTES])
+    return len(response) >= LENGTH_PREFIX_BYTES + body_bytes
 
 
 def _spawn_worker() -> socket.socket:

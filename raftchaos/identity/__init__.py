@@ -1,7 +1,9 @@
 """Certificates, keys, tokens and TLS: how peers and callers prove who they are.
 
-Each cluster has a certificate authority (CA). It signs a certificate for each peer, and for callers that want one. The
-certificate's *subject* names the cluster, the role and the holder. A new peer gets its certificate with a *join token*.
+Each cluster has a certificate authority (CA). The CA signs a certificate for each peer, and for any *caller* (API
+client) that wants one. The *subject* of a certificate names the cluster, the role and the holder. A new peer gets its
+certificate with a *join token*.
+
 Callers authenticate with an *API token* or a certificate, or by connecting to the peer's Unix socket. This package has
 no access to the cluster's state; `DESIGN.md` explains the security model.
 

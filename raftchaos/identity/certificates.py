@@ -27,9 +27,9 @@ UNLIMITED_VALIDITY: Final = (
     datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC),
     datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC),
 )
-"""The validity period of a CA, whose end means "no expiration" (RFC 5280, 4.1.2.5).
+"""The validity period of a CA. Its end date means "no expiration" (RFC 5280, 4.1.2.5).
 
-A CA is valid until it is replaced, however wrong the clock of the machine that created it was.
+A CA is valid until it is replaced, even if it was created on a machine with a wrong clock.
 """
 # Certificates are backdated, because a client's clock may be behind and the signer's ahead.
 BACKDATE_SECONDS: Final = 30 * 24 * 3600.0
@@ -54,7 +54,11 @@ def key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def load_key(pem: bytes, source: str) -> ec.EllipticCurvePrivateKey:
-    """Parse an EC private key from PEM. Raises DataCorrupt, in whose message `source` names the data."""
+    """Parse an EC private key from PEM. `source` names the data in error messages.
+
+    Raises:
+        DataCorrupt: The data is not an EC private key.
+    """
     try:
         key = serialization.load_pem_private_key(pem, None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
@@ -99,11 +103,11 @@ def check_chain(
 ) -> None:
     """Raise Refused unless a chain (PEM) is for this subject and key, and is signed by a trusted CA."""
     certificates = load_certificates(chain.encode(), "the certificate")
-    if len(certificates) < 2 or certificates[1] not in trusted:
+    leaf, *issuers = certificates
+    if not issuers or issuers[0] not in trusted:
         raise Refused("the certificate is not signed by a CA that is trusted here")
-    leaf = certificates[0]
     try:
-        leaf.verify_directly_issued_by(certificates[1])
+        leaf.verify_directly_issued_by(issuers[0])
         alt_names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound):
         raise Refused("the certificate was not signed by its CA, or has no subject") from None
@@ -156,7 +160,7 @@ class Validity:
     def is_renewal_due(self, now: float) -> bool:
         """Return whether half of the lifetime has passed, or the certificate is not valid yet.
 
-        The latter means that a clock was wrong when the certificate was issued, or is wrong now.
+        A certificate that is not valid yet means that a clock was wrong when it was issued, or is wrong now.
         """
         lifetime = self.not_after - self.not_before - BACKDATE_SECONDS
         renew_at = self.not_before + BACKDATE_SECONDS + lifetime * RENEWAL_FRACTION
@@ -230,10 +234,10 @@ class CertificateAuthority:
         return fingerprint_of(self.certificate)
 
     def sign(self, request: bytes, subject: Subject, *, hosts: Sequence[str], now: float, seconds: float) -> bytes:
-        """Issue a certificate for the key of a signing request, and return it followed by the CA's, as PEM.
+        """Issue a certificate for the key of a signing request. Return it and then the CA's certificate, as PEM.
 
         Args:
-            hosts: Host names and addresses to include for clients other than raftchaos.
+            hosts: Host names and addresses to include, which clients other than raftchaos check.
             seconds: The lifetime of the certificate.
 
         Raises:
@@ -270,7 +274,7 @@ def create_server_certificate(
 ) -> tuple[bytes, bytes]:
     """Create a key and a server certificate for these hosts, and return both as PEM.
 
-    By default the certificate is self-signed, for clients that receive it out of band, and never expires.
+    By default the certificate never expires and is self-signed, so clients have to be given a copy to trust.
 
     Args:
         seconds: The lifetime of the certificate, counted from `now`.
@@ -305,14 +309,15 @@ def _builder(
     key: ec.EllipticCurvePublicKey,
     period: tuple[datetime.datetime, datetime.datetime],
 ) -> x509.CertificateBuilder:
+    not_before, not_after = period
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(period[0])
-        .not_valid_after(period[1])
+        .not_valid_before(not_before)
+        .not_valid_after(not_after)
     )
 
 

@@ -1,4 +1,8 @@
-"""The first step of joining a cluster: fetching the CA certificate whose fingerprint the join token pins."""
+"""The first step of joining a cluster: fetching the certificate of the cluster's CA.
+
+The *join token*, the credential of a new peer, contains the CA's fingerprint. This *pins* the CA: no other certificate
+is accepted.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +46,8 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
     raise Refused(
         f"{host}:{port} does not belong to the token's cluster: the server has no CA with the fingerprint "
         f"{expected_fingerprint[:16]}…; nothing was sent to it",
-        hint="if the cluster's CA was replaced, run `raftchaos ca show` on a peer's machine, put the fingerprint "
-        "that it prints after the @ in your API token, and create a new join token; "
+        hint="if the cluster's CA was replaced, get the new fingerprint with `raftchaos ca show` on a peer's machine, "
+        "put that fingerprint after the @ in your API token, and create a new join token; "
         "otherwise another server is intercepting the connection",
     )
 

@@ -60,13 +60,13 @@ class Keystore:
         return None if data is None else load_certificates(data, str(self.peer_file))[0]
 
     def issuer_fingerprint(self) -> str | None:
-        """Return the fingerprint of the CA that signed the peer's certificate, or None if there is none."""
+        """Return the fingerprint of the CA that signed the peer's certificate, or None without a certificate."""
         data = self._read(PEER_FILE)
         chain = [] if data is None else load_certificates(data, str(self.peer_file))
         return fingerprint_of(chain[1]) if len(chain) > 1 else None
 
     def key(self) -> ec.EllipticCurvePrivateKey:
-        """Return the peer's key. The first call creates it, and it lasts as long as the data directory."""
+        """Return the peer's private key. The first call creates the key, and later calls return the same one."""
         data = self._read(PEER_FILE) or self._read(KEY_FILE)
         if data is None:
             key = new_key()

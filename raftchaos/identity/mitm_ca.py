@@ -1,7 +1,7 @@
 """The certificates with which proxies impersonate external services in order to intercept TLS.
 
-Only programs that `raftchaos exec` starts trust them. Each host gets one valid certificate, and one for each *defect*
-that the `tls_handshake` fault can present.
+Only programs that are started by `raftchaos exec` trust these certificates. Each host gets one valid certificate, and
+one for each *defect* (such as an expired date) that the `tls_handshake` fault can present.
 """
 
 from __future__ import annotations
@@ -20,22 +20,23 @@ from raftchaos.identity.certificates import (
 from raftchaos.identity.private_files import check_private_directory, check_private_file
 from raftchaos.identity.tls_termination import defective_certificate_path
 
-_TRUSTED_DEFECTS: Final = ("", "expired", "wrongName")
-"""The defects of the certificates that programs trust. The empty string stands for the valid certificate.
+_NO_DEFECT: Final = ""
+_TRUSTED_DEFECTS: Final = ("expired", "wrongName")
+"""The defects whose certificates programs must trust.
 
-Programs must trust these defective certificates. Otherwise a program would report an unknown authority instead of the
-intended defect.
+Otherwise a program would report an unknown authority instead of the intended defect.
 """
 _UNTRUSTED_DEFECTS: Final = ("unknownAuthority", "incompleteChain")
-CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS[1:], *_UNTRUSTED_DEFECTS)
-"""All defects. Their certificates are stored next to the host's valid one."""
+CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS)
+"""All defects. Their certificates are stored next to the host's valid certificate."""
 _PAST_TIMESTAMP: Final = 1.6e9  # September 2020
 
 
 def _create_pem(host: str, defect: str) -> bytes:
-    """Return a new key and a certificate with this defect as PEM, plus its issuer if clients may know it."""
+    """Return a new key and a certificate with this defect, as PEM. An expired certificate is followed by its CA."""
     if defect not in ("expired", "incompleteChain"):
-        return b"".join(create_server_certificate(["another-host.invalid" if defect == "wrongName" else host]))
+        certified_host = "another-host.invalid" if defect == "wrongName" else host
+        return b"".join(create_server_certificate([certified_host]))
     authority = CertificateAuthority.create(f"{defect} {host}")  # The CA's key is never stored.
     if defect == "incompleteChain":
         return b"".join(create_server_certificate([host], authority=authority))
@@ -54,18 +55,19 @@ def ensure_host_certificates(folder: Path, host: str) -> tuple[Path, str]:
         DataCorrupt: A file is damaged.
     """
     host_file = folder / f"{host.lower()}.pem"
-    trusted = b""
+    trusted_pem = b""
     current_file = host_file
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         check_private_directory(folder)
-        for defect in (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS):
+        for defect in (_NO_DEFECT, *CERTIFICATE_DEFECTS):
             current_file = defective_certificate_path(host_file, defect) if defect else host_file
             if not current_file.exists():
                 write_atomically(current_file, _create_pem(host.lower(), defect))
             check_private_file(current_file)
-            if defect in _TRUSTED_DEFECTS:
-                trusted += certificate_to_pem(load_certificates(current_file.read_bytes(), str(current_file))[-1])
+            if defect not in _UNTRUSTED_DEFECTS:
+                chain = load_certificates(current_file.read_bytes(), str(current_file))
+                trusted_pem += certificate_to_pem(chain[-1])
     except OSError as error:
         raise HostEnvironmentError(f"cannot use {current_file}: {error.strerror}") from error
-    return host_file, trusted.decode()
+    return host_file, trusted_pem.decode()

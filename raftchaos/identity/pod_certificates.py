@@ -1,7 +1,7 @@
 """The certificates with which a proxy impersonates the services that a Kubernetes pod calls.
 
-The pod's init container creates them in one of the pod's volumes. No other pod trusts them, and the pod can start
-without a peer.
+The pod's init container creates the certificates in one of the pod's volumes, and the raftchaos peer on the node reads
+them from there. As a result, no other pod trusts them, and the pod can start even if no peer is running.
 """
 
 from __future__ import annotations
@@ -44,12 +44,15 @@ def create_in_volume(volume: Path, hosts: Sequence[str], authorities: bytes) -> 
     """
     keys_dir = volume / _KEYS_DIRECTORY
     shutil.rmtree(keys_dir, ignore_errors=True)
-    trusted = "".join(ensure_host_certificates(keys_dir, host)[1] for host in hosts)
+    trusted_pem = ""
+    for host in hosts:
+        _, host_trusted_pem = ensure_host_certificates(keys_dir, host)
+        trusted_pem += host_trusted_pem
     try:
         write_synced(keys_dir / _UPSTREAM_CA_FILE, authorities)
     except OSError as error:
         raise HostEnvironmentError(f"cannot write to {keys_dir}: {error.strerror}") from None
-    return trusted.encode()
+    return trusted_pem.encode()
 
 
 def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
@@ -73,11 +76,10 @@ def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
             stack.callback(os.close, path_fd)
             if stat.S_ISREG(os.fstat(path_fd).st_mode):
                 with open(f"/proc/self/fd/{path_fd}", "rb") as file:
-                    contents[name] = (
-                        file.read(_MAX_CA_FILE_BYTES)
-                        if name == _UPSTREAM_CA_FILE
-                        else _sanitize_pem(file.read(_MAX_CHAIN_BYTES))
-                    )
+                    if name == _UPSTREAM_CA_FILE:
+                        contents[name] = file.read(_MAX_CA_FILE_BYTES)
+                    else:
+                        contents[name] = _sanitize_pem(file.read(_MAX_CHAIN_BYTES))
     return contents if len(contents) == len(names) else {}
 
 
@@ -86,7 +88,8 @@ def _sanitize_pem(pem: bytes) -> bytes:
 
     One process loads the keys of all pods on a node, and a huge or encrypted key could stall it for minutes.
     """
-    key_pem = pem.partition(_PEM_CERTIFICATE_HEADER)[0][:_MAX_KEY_BYTES]
+    before_certificates, _, _ = pem.partition(_PEM_CERTIFICATE_HEADER)
+    key_pem = before_certificates[:_MAX_KEY_BYTES]
     return key_to_pem(load_key(key_pem, "the file")) + b"".join(map(certificate_to_pem, load_certificates(pem)))
 
 

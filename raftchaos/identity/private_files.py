@@ -11,17 +11,17 @@ from raftchaos.errors import HostEnvironmentError
 
 
 def check_private_file(file: Path) -> None:
-    """Raise HostEnvironmentError, with a command that fixes it, if other users can read or write a file."""
+    """Raise `HostEnvironmentError` if other users can read or write a file. The hint gives the fix."""
     _check_permissions(file, 0o600)
 
 
 def check_private_directory(folder: Path) -> None:
-    """Raise HostEnvironmentError, with a command that fixes it, if other users can access a directory."""
+    """Raise `HostEnvironmentError` if other users can access a directory. The hint gives the fix."""
     _check_permissions(folder, 0o700)
 
 
 def check_directory_writers(folder: Path) -> None:
-    """Raise HostEnvironmentError, with a command that fixes it, if other users can write to a directory."""
+    """Raise `HostEnvironmentError` if other users can write to a directory. The hint gives the fix."""
     _check_permissions(folder, 0o700, forbidden_bits=0o022)
 
 
@@ -38,7 +38,8 @@ def _check_permissions(path: Path, expected_mode: int, forbidden_bits: int = 0o0
             hint=f"run this as user {status.st_uid}, or: chown {os.geteuid()} {quoted_path}",
         )
     if status.st_uid == 0 and os.geteuid() != 0:
-        # Kubernetes mounts a Secret with an fsGroup as owned by root and readable by the group.
+        # Allow the group to read the file. If a pod has an fsGroup, Kubernetes mounts its Secrets as owned by root and
+        # readable by that group.
         forbidden_bits &= ~stat.S_IRGRP
     if mode & forbidden_bits:
         raise HostEnvironmentError(

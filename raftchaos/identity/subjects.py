@@ -1,4 +1,4 @@
-"""The subject of a certificate: the peer or caller that a verified certificate identifies."""
+"""The subject of a certificate: the peer or caller (API client) that a verified certificate identifies."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ class Subject:
     names: tuple[str, ...]
     """The holder's names. There can be several only if the user's own CA issued the certificate."""
     id: str = ""
-    """The id of a peer's data directory or a caller's token. It is empty with the user's own CA."""
+    """The ID of a peer's data directory or of a caller's token, or empty if the user's own CA issued the certificate.
+    """
 
     @property
     def uri(self) -> str:
@@ -37,16 +38,17 @@ def parse_subject_uri(uri: str) -> Subject | None:
     if not uri.startswith(SCHEME):
         return None
     parts = uri.removeprefix(SCHEME).split("/")
-    if len(parts) != 4 or not all(parts) or parts[1] not in SUBJECT_KINDS:
+    if len(parts) != 4 or not all(parts):
         return None
-    return Subject(parts[0], parts[1], (parts[2],), parts[3])
+    cluster, kind, name, holder_id = parts
+    return Subject(cluster, kind, (name,), holder_id) if kind in SUBJECT_KINDS else None
 
 
 def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
     """Return the subject of a verified certificate from `getpeercert()`, or None if it has no valid subject.
 
-    A raftchaos URI takes precedence over DNS names, because a peer chooses its own DNS names. A certificate with
-    several such URIs has no valid subject.
+    A raftchaos URI takes precedence over DNS names, because a peer can choose its own DNS names. A certificate with
+    several raftchaos URIs has no valid subject.
     """
     if not certificate:
         return None
@@ -61,7 +63,8 @@ def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
 def peer_mismatch(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
     """Return why a subject may not act as the given peer, or None if it may.
 
-    If `directory` is None, any data directory is accepted.
+    In the returned text, "it" is the peer that presented the certificate. If `directory` is None, any data directory ID
+    is accepted.
     """
     if subject is None or subject.kind != PEER:
         return "its certificate is not a peer certificate"

@@ -1,6 +1,7 @@
 """The TLS 1.3 contexts (RFC 8446) of peers and API clients, and explanations of handshake failures.
 
-A peer's certificate and trusted CAs can be replaced without closing its connections.
+A peer's certificate and trusted CAs can be replaced without closing its connections. In the explanations, "it" is the
+other side of the connection.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ _EXPLANATIONS: Final = (
     ("RECORD_LAYER", _NO_TLS_EXPLANATION),
     ("HTTP_REQUEST", _NO_TLS_EXPLANATION),
 )
-"""The explanations for an SSLError without a verification code, each with a substring of the error's reason."""
+"""The explanations for an `SSLError` that has no verification code.
+
+Each item pairs a substring of the error's reason with the explanation.
+"""
 
 
 def _create_context(protocol: int, authorities: bytes, chain: Path | None, key: Path | None) -> ssl.SSLContext:
@@ -70,9 +74,10 @@ def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, 
 
 
 def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
-    """Create the context with which a peer connects to another or joins. The host name is not checked.
+    """Create the context with which a peer connects to another peer, or joins a cluster.
 
-    Instead, the other side is identified by its certificate's subject or, in a join, by its CA.
+    The host name is not checked. Instead, the other side is identified by its certificate's subject or, when joining,
+    by its CA.
     """
     context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = False
@@ -83,8 +88,8 @@ def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None
 def client_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
     """Create the context with which a client connects to the API.
 
-    A cluster's CA signs only that cluster's servers, so any of them is accepted at any address. With any other CA, the
-    host name is checked.
+    A CA that raftchaos created signs certificates for only one cluster, so its certificates are accepted at any
+    address. With any other CA, the host name is checked.
     """
     context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = not _trusts_only_cluster_cas(context)
@@ -100,19 +105,20 @@ def _trusts_only_cluster_cas(context: ssl.SSLContext) -> bool:
 def _ignore_dates(context: ssl.SSLContext) -> None:
     """Disable the check of validity dates for the cluster's own CAs, so that a wrong clock cannot partition peers.
 
-    Use this only where the replicated state is available, because that state then determines validity: the certificates
-    of members and listed tokens are valid, and those of removed nodes are not. Certificates from the user's own CA are
-    still checked, because nothing else ends their validity.
+    Use this only where the cluster's replicated state is available, because that state then determines validity. A
+    certificate is valid while its node is a member or its token is listed, and invalid once its node is removed. The
+    dates of certificates from the user's own CA are still checked, because nothing else ends their validity.
     """
     if _trusts_only_cluster_cas(context):
         context.verify_flags |= _X509_V_FLAG_NO_CHECK_TIME
 
 
 class PeerTlsContexts:
-    """The TLS contexts of one peer, and its checks of other peers' certificates.
+    """The TLS contexts of a peer, and its checks of other peers' certificates.
 
-    `server` (for the Raft port) and `api` are passed to their listeners once and never change, but each handshake uses
-    the newest certificate. `client` is replaced, so read it for each connection attempt.
+    The contexts `server` (for the Raft port) and `api` are passed to their listeners once and never change, but each
+    handshake uses the newest certificate. The context `client` is replaced on each reload, so read the attribute again
+    for each connection attempt.
     """
 
     def __init__(
@@ -167,9 +173,9 @@ class PeerTlsContexts:
 
 
 def _first_certificate(pem: str) -> str:
-    begin = pem.index("-----BEGIN CERTIFICATE-----")
-    end = "-----END CERTIFICATE-----"
-    return pem[begin : pem.index(end, begin) + len(end)] + "\n"
+    begin_offset = pem.index("-----BEGIN CERTIFICATE-----")
+    end_marker = "-----END CERTIFICATE-----"
+    return pem[begin_offset : pem.index(end_marker, begin_offset) + len(end_marker)] + "\n"
 
 
 def explain_tls_error(error: BaseException | None, now: float) -> str | None:
@@ -187,7 +193,10 @@ def explain_tls_error(error: BaseException | None, now: float) -> str | None:
     if code == _HOSTNAME_MISMATCH_CODE:
         return "its certificate does not contain the host name that was used"
     if code:
-        return "its certificate is signed by a CA that is not trusted here: another cluster's, or one that was replaced"
+        return (
+            "its certificate is signed by a CA that is not trusted here: "
+            "the CA belongs to another cluster, or was replaced"
+        )
     template = next(
         (explanation for keyword, explanation in _EXPLANATIONS if keyword in reason),
         "the TLS handshake failed ({reason})",

@@ -1,6 +1,7 @@
 """A TCP listener that bounds the number and the duration of TLS handshakes.
 
-It keeps accepting connections whatever clients send, and after the process has run out of file descriptors.
+The listener keeps accepting connections no matter what clients send, and even after the process has run out of file
+descriptors.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ class TlsListener:
 
     Call `start` or `adopt` once, and `close` once.
 
-    If too many handshakes are pending, the oldest is aborted, because a legitimate one takes only milliseconds.
-    Handshakes use the event loop's CPU time, so only one starts per iteration. The newest starts first (LIFO), so that
-    a legitimate client does not wait behind a flood of connections.
+    If too many handshakes are pending, the oldest is aborted, because a legitimate handshake takes only milliseconds.
+    Handshakes use a lot of CPU time, so only one starts in each iteration of the event loop. The newest starts first
+    (LIFO), so that a legitimate client does not wait behind a flood of connections.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class TlsListener:
         self._free_descriptor = free_descriptor
         self._plaintext_response = plaintext_response
         self._listening_sockets: set[socket.socket] = set()
-        # Each task maps to its client's address, oldest first.
+        # This maps the task of each pending handshake to its client's address, oldest first.
         self._handshakes: dict[asyncio.Task[None], object] = {}
         self._sockets_before_handshake: set[socket.socket] = set()
         self._turn_waiters: list[asyncio.Future[None]] = []  # The newest waiter comes last.
@@ -81,7 +82,8 @@ class TlsListener:
             cleanup.pop_all()
         for sock in sockets:
             self.adopt(sock)
-        return int(sockets[0].getsockname()[1])
+        _, bound_port, *_ = sockets[0].getsockname()
+        return int(bound_port)
 
     def adopt(self, sock: socket.socket) -> None:
         """Take ownership of a non-blocking, listening socket, and accept connections from it."""
@@ -194,7 +196,10 @@ def guard_protocol_factory(factory: Callable[[], asyncio.Protocol]) -> Callable[
 
 
 async def _starts_with_tls(sock: socket.socket, timeout: float) -> bool:
-    """Return whether the first byte starts a TLS handshake, without consuming it. Raises TimeoutError."""
+    """Return whether the first byte starts a TLS handshake, without consuming the byte.
+
+    A closed connection also gives True. Raises `TimeoutError` if nothing arrives in time.
+    """
     async with asyncio.timeout(timeout):
         await wait_readable(sock)
     return sock.recv(1, socket.MSG_PEEK) in (b"", _HANDSHAKE_RECORD_TYPE)

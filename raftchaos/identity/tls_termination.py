@@ -14,7 +14,8 @@ from raftchaos.files import read_regular_file
 from raftchaos.identity.private_files import check_private_file
 
 log = logging.getLogger(__name__)
-# The upstream gets the protocol that the client speaks, so HTTP/2 is chosen only if the client offers nothing else.
+# The proxy speaks to the real service in the client's protocol. HTTP/2 is therefore chosen only if the client offers
+# nothing else.
 _ALPN_PROTOCOLS: Final = ["http/1.1", "h2"]
 
 
@@ -43,7 +44,7 @@ def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
     """
     for path in (certificate, key):
         if not os.path.isabs(path):
-            raise UsageError(f"found the path {path[:200]!r}, expected an absolute path on the peer's machine")
+            raise UsageError(f"{path[:200]!r} is a relative path, expected an absolute path on the peer's machine")
         try:
             read_regular_file(Path(path), 1)
         except OSError as error:
@@ -53,23 +54,27 @@ def load_chain(context: ssl.SSLContext, certificate: str, key: str) -> None:
         context.load_cert_chain(certificate, key, password=lambda: "")
     except (ssl.SSLError, OSError, ValueError) as error:
         reason = str(getattr(error, "reason", "") or "")
-        explanation = "the key does not belong to the certificate" if "MISMATCH" in reason else reason or "not PEM"
+        if "MISMATCH" in reason:
+            explanation = "the key does not belong to the certificate"
+        else:
+            explanation = reason or "not PEM"
         raise UsageError(
             f"{certificate} with the key {key} cannot be used: {explanation}",
-            hint="expected a chain in PEM, the service's certificate first, and its key in PEM without a password",
+            hint="use a PEM chain that begins with the service's certificate, and a PEM key without a password",
         ) from None
 
 
 def defective_certificate_path(file: str | Path, defect: str) -> Path:
-    """Return the path of the certificate with this defect, which lies next to the host's valid certificate."""
+    """Return the path of a deliberately defective certificate, given the path of the host's valid certificate."""
     return Path(file).with_suffix(f".{defect}.pem")
 
 
 class RejectionDetectingSSLObject(ssl.SSLObject):
-    """The server side of a TLS connection, which notices when the client rejects the certificate.
+    """The server side of a TLS connection that detects when the client rejects the certificate.
 
-    Many clients disconnect without sending an alert, and the event loop does not report that. A rejection is therefore
-    inferred when this object is destroyed while the handshake waits for the client's reply to the certificate.
+    Many clients disconnect without sending an alert, and the event loop does not report such a disconnect. A rejection
+    is therefore inferred if this object is destroyed while the handshake is waiting for the client's reply to the
+    certificate.
     """
 
     on_rejected: Callable[[], None]
@@ -81,7 +86,10 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
     host = ""
     """The server name that the client requested (SNI)."""
     _read_waits = 0
-    """How often the handshake has waited: first for the ClientHello, then for the reply to the certificate."""
+    """The number of times that the handshake has waited for the client.
+
+    The first wait is for the ClientHello, and the second is for the reply to the certificate.
+    """
 
     def do_handshake(self) -> None:
         """Continue the handshake, and count how often it has to wait for the client."""
@@ -106,7 +114,7 @@ class TlsTermination:
     """A server context for TLS 1.2 and later that reloads its certificate when the files change."""
 
     def __init__(self, certificate: str, key: str, on_rejected: Callable[[], None] = lambda: None) -> None:
-        """Load the certificate. If the files are invalid, log that and refuse connections until they are valid.
+        """Load the certificate. If the files are invalid, log an error and refuse connections until they are valid.
 
         Args:
             on_rejected: Called for each client that disconnects after it has seen the certificate.
@@ -115,8 +123,9 @@ class TlsTermination:
         self._modification_times: tuple[int, ...] = ()
         self.context = _create_context()
         """The context for the listener. It remains the same object across reloads."""
+        # The `ssl` module creates the connection objects, so the callback has to be an attribute of their class.
         self.context.sslobject_class = type(
-            "_BoundSSLObject", (RejectionDetectingSSLObject,), {"on_rejected": staticmethod(on_rejected)}
+            "_SSLObjectWithCallback", (RejectionDetectingSSLObject,), {"on_rejected": staticmethod(on_rejected)}
         )
         self.context.sni_callback = _record_server_name
         self.refresh()

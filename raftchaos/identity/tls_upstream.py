@@ -1,4 +1,4 @@
-"""TLS from a proxy to its upstream, such as a payment provider."""
+"""TLS from a proxy to its *upstream*: the real service behind the proxy, such as a payment provider."""
 
 from __future__ import annotations
 
@@ -24,15 +24,16 @@ def check_upstream_tls_files(ca: str, certificate: str) -> None:
 
 def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     if ca and not os.path.isabs(ca):
-        raise UsageError(f"found the path {ca[:200]!r}, expected an absolute path on the peer's machine")
+        raise UsageError(f"{ca[:200]!r} is a relative path, expected an absolute path on the peer's machine")
     try:
-        trusted = None
+        trusted_pem = None
         if ca:
-            # Another user may own the file and must not be able to block all proxies with it.
+            # Another user may own the file. Reading only a regular file of limited size keeps that user from blocking
+            # all proxies.
             pem = read_regular_file(Path(ca), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
             # An empty string would select the system's CAs, so pass invalid data to get an error instead.
-            trusted = pem or "none"
-        context = ssl.create_default_context(cadata=trusted)
+            trusted_pem = pem or "none"
+        context = ssl.create_default_context(cadata=trusted_pem)
     except OSError as error:
         reason = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(
@@ -45,9 +46,10 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
 
 
 class UpstreamTls:
-    """The client TLS contexts for one upstream, which is verified against the system's CAs or those in a file.
+    """The client TLS contexts for one upstream.
 
-    The files may be replaced at any time. New connections use their current content.
+    The upstream's certificate is verified against the CAs in the file `ca`, or against the system's CAs if `ca` is
+    empty. The files may be replaced at any time, and new connections use their current content.
     """
 
     def __init__(self, ca: str, certificate: str) -> None:
@@ -55,7 +57,10 @@ class UpstreamTls:
         self._modification_times: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
         self.declined_http1 = False
-        """Whether the upstream did not select HTTP/1.1 in a handshake: it speaks only HTTP/2, or does not use ALPN."""
+        """Whether the upstream did not select HTTP/1.1 in a handshake.
+
+        Such an upstream either speaks only HTTP/2, or does not use ALPN.
+        """
 
     def context(self, protocol: str) -> ssl.SSLContext:
         """Return the context that offers the ALPN protocols `http/1.1`, `h2`, or both separated by a space.

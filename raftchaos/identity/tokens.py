@@ -1,9 +1,10 @@
 """Creation, parsing and verification of API tokens and join tokens.
 
-An API token has the form `rct_ID_SECRET`. The cluster stores only the SHA-256 digest of the 256-bit secret.
+An *API token* authenticates a client, and has the form `rct_ID_SECRET`. The cluster stores only the SHA-256 digest of
+the 256-bit secret.
 
-A join token has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of an Ed25519 key (RFC 8032). The cluster
-stores only the public key, which is not enough to join.
+A *join token* lets a new peer join the cluster, and has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of
+an Ed25519 key (RFC 8032). The cluster stores only the public key, which is not enough to join.
 """
 
 from __future__ import annotations
@@ -65,9 +66,11 @@ def token_reference(text: str) -> str:
     Raises:
         UsageError: The text is none of these. The error does not quote the text, which may be a secret.
     """
-    api_token = parse_api_token(text.partition("@")[0])
+    token_text, _, _ = text.partition("@")  # A token may be followed by @ and the fingerprint of the cluster's CA.
+    api_token = parse_api_token(token_text)
     if api_token is not None:
-        return api_token[0]
+        token_id, _ = api_token
+        return token_id
     if text.startswith(f"{JOIN_PREFIX}."):
         return parse_join_token(text).id
     if not is_name(text):
@@ -135,15 +138,19 @@ def parse_join_token(text: str) -> JoinToken:
         hint="run `raftchaos token create --join` on a peer's machine to get a token",
     )
     parts = text.strip().split(".")
-    if len(parts) != 3 or parts[0] != JOIN_PREFIX or not re.fullmatch(r"[0-9a-f]{64}", parts[1]):
+    if len(parts) != 3:
         raise invalid_token_error
+    prefix, fingerprint, encoded_seed = parts
+    if prefix != JOIN_PREFIX or not re.fullmatch(r"[0-9a-f]{64}", fingerprint):
+        raise invalid_token_error
+    padding = "=" * (-len(encoded_seed) % 4)
     try:
-        seed = base64.b64decode(parts[2] + "=" * (-len(parts[2]) % 4), altchars=b"-_", validate=True)
+        seed = base64.b64decode(encoded_seed + padding, altchars=b"-_", validate=True)
     except ValueError:
         raise invalid_token_error from None
     if len(seed) != SECRET_BYTES:
         raise invalid_token_error
-    return JoinToken(parts[1], seed)
+    return JoinToken(fingerprint, seed)
 
 
 def verify_join_proof(

@@ -1,10 +1,11 @@
 """The Unix sockets through which local users reach the API of a peer.
 
-Peer and client both derive the socket's path from the API address and the network namespace. An address identifies a
-peer only within one namespace, and several namespaces may share the socket directory.
+Peer and client both derive the socket's path from the API address and the network namespace. The namespace is needed
+because an address identifies a peer only within one namespace, and several namespaces may share the socket directory.
 
-Only its owner may access that directory, and a directory of another user is ignored. As an exception, a client that
-runs as root also uses the directory of the system service, which only root can create.
+The socket directory must be accessible only to its owner, and a directory of another user is ignored. As an exception,
+a client that runs as root also uses the directory of the system service, which only root can create. A socket is
+*stale* if its file exists but no process listens on it.
 """
 
 from __future__ import annotations
@@ -55,14 +56,14 @@ def _address_stem(address: str) -> str:
     return hashlib.sha256(name.encode()).hexdigest()[:32]
 
 
-def _is_trusted_directory(folder: Path, *, to_serve: bool = False) -> bool:
+def _is_trusted_directory(folder: Path, *, is_for_server: bool = False) -> bool:
     try:
         status = folder.lstat()
     except OSError:
         return False
-    has_trusted_owner = status.st_uid == os.geteuid() or (
-        os.geteuid() == 0 and folder == _SERVICE_DIRECTORY and not to_serve
-    )
+    is_own_directory = status.st_uid == os.geteuid()
+    is_root_client_of_service = os.geteuid() == 0 and folder == _SERVICE_DIRECTORY and not is_for_server
+    has_trusted_owner = is_own_directory or is_root_client_of_service
     return stat.S_ISDIR(status.st_mode) and has_trusted_owner and not status.st_mode & 0o077
 
 
@@ -92,16 +93,17 @@ def runtime_directory() -> Path:
             folder.mkdir(mode=0o700, exist_ok=True)
             status = folder.lstat()
             if stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o022:
-                # An administrator or systemd created it. Other users could not write to it, so it is safe to use.
+                # An administrator or systemd may have created the directory with a wider mode. No other user could
+                # write to it, so it is safe to restrict and use.
                 folder.chmod(0o700)
         except OSError as error:
             last_problem = f"{folder}: {error.strerror}"
             continue
-        if _is_trusted_directory(folder, to_serve=True):
+        if _is_trusted_directory(folder, is_for_server=True):
             return folder
         last_problem = f"{folder} belongs to another user, or other users can access it"
     raise HostEnvironmentError(
-        f"found no folder for the local user's socket ({last_problem or 'none is writable'})",
+        f"there is no usable folder for the local user's socket ({last_problem or 'none is writable'})",
         hint=f"create {_candidate_directories()[-1]} with mode 700",
     )
 
@@ -139,7 +141,7 @@ def publish_socket(temporary_path: Path, socket_path: Path) -> None:
 
 
 def unpublish_socket(socket_path: Path) -> None:
-    """Remove a socket that no longer accepts connections, and point its alias to another peer."""
+    """Remove a socket that no longer accepts connections, and point its alias (see `_alias_path`) to another peer."""
     socket_path.unlink(missing_ok=True)
     _update_alias(_alias_path(socket_path))
 
@@ -147,8 +149,8 @@ def unpublish_socket(socket_path: Path) -> None:
 def _remove_stale_sockets(folder: Path) -> None:
     """Remove the sockets of killed peers.
 
-    Sockets for the default address stay until a peer uses it again. From such a stale socket, a client that uses the
-    default address can tell that its peer was killed.
+    A stale socket for the default address stays until a peer uses that address again. The stale socket tells a client
+    that its peer was killed.
     """
     for file in sorted(folder.glob("*.sock")):
         if file.is_symlink():
@@ -171,12 +173,13 @@ def _remove_if_stale(socket_path: Path) -> None:
 
 
 def _alias_path(socket_path: Path) -> Path:
-    """Return the path of a socket's alias, a symbolic link without the namespace in its name.
+    """Return the path of a socket's *alias*, a symbolic link without the namespace in its name.
 
-    The alias is for users and tools such as curl, and points to the first peer that had the address. raftchaos does not
-    use it, because that peer may be in another namespace.
+    The alias is for users and for tools such as curl, and points to the first peer that had the address. raftchaos
+    itself does not use the alias, because that peer may be in another namespace.
     """
-    return socket_path.with_name(f"{socket_path.name.rsplit('.', 2)[0]}.sock")
+    address_stem, _, _ = socket_path.name.rsplit(".", 2)
+    return socket_path.with_name(f"{address_stem}.sock")
 
 
 def _update_alias(alias: Path) -> None:
@@ -215,12 +218,13 @@ def local_peer_addresses() -> list[str]:
     addresses = []
     with contextlib.suppress(OSError):
         namespace_suffix = _socket_file_name(DEFAULT_API).removeprefix(_address_stem(DEFAULT_API))
-        for file in (
+        socket_files = (
             file
             for folder in _candidate_directories()
             if _is_trusted_directory(folder)
             for file in folder.glob(f"*-*{namespace_suffix}")
-        ):
+        )
+        for file in socket_files:
             host, _, port = file.name.removesuffix(namespace_suffix).rpartition("-")
             if is_listening(file):
                 addresses.append(format_address(host, int(port)))
@@ -233,7 +237,7 @@ def was_killed(address: str) -> bool:
 
 
 def remove_stale_socket(address: str) -> None:
-    """Remove the socket files of a killed peer with this API address. The caller must know that it has exited."""
+    """Remove the socket files of a killed peer with this API address. Call this only once the peer has exited."""
     for file in _socket_files(address):
         _remove_if_stale(file)
 

@@ -1,7 +1,7 @@
-"""The checksummed layout of stored files, which distinguishes corruption from a torn last write.
+"""The checksummed layout of stored files, which distinguishes corruption from a torn (partly written) last record.
 
 A file starts with a header line that names its format and version. A *sealed file* then holds one record, and a log
-holds a sequence of them. Each record is laid out as:
+holds a sequence of records. Each record is laid out as:
 
     body length | CRC-32 of the body | CRC-32 of the first two fields | body
 
@@ -44,11 +44,14 @@ def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     size = len(data)
     offset = 0
     nonzero_end = len(data.rstrip(b"\0"))
-    torn_write_boundary = max(size - _TORN_WRITE_ZEROS, (start + size - 1) // _SECTOR_BYTES * _SECTOR_BYTES - start)
+    last_sector_offset = (start + size - 1) // _SECTOR_BYTES * _SECTOR_BYTES - start
+    # Trailing zeros indicate a torn write if there are enough of them, or if they fill the last sector.
+    torn_write_boundary = max(size - _TORN_WRITE_ZEROS, last_sector_offset)
     while offset < size:
-        end = body_offset = offset + _BODY_OFFSET
+        body_offset = offset + _BODY_OFFSET
+        end = body_offset
         head = data[offset : offset + _RECORD_HEAD.size]
-        if body_offset <= size and _HEAD_CHECKSUM.unpack_from(data, offset + _RECORD_HEAD.size)[0] == zlib.crc32(head):
+        if body_offset <= size and _head_checksum_at(data, offset) == zlib.crc32(head):
             length, checksum = _RECORD_HEAD.unpack(head)
             end += length
             body = data[body_offset:end]
@@ -57,11 +60,19 @@ def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
                 offset = end
                 continue
         # A file system may extend a file before it writes the data, which then reads as zeros after a power failure.
-        is_torn_write = nonzero_end <= offset or (nonzero_end < end and nonzero_end <= torn_write_boundary)
+        is_all_zeros = nonzero_end <= offset
+        ends_in_unwritten_zeros = nonzero_end < end and nonzero_end <= torn_write_boundary
+        is_torn_write = is_all_zeros or ends_in_unwritten_zeros
         if end <= size and not is_torn_write:
             damaged_part = "the header of the record" if end == body_offset else "the record"
             raise ValueError(f"{damaged_part} at byte {start + offset} does not match its checksum")
         return
+
+
+def _head_checksum_at(data: bytes, record_offset: int) -> int:
+    """Return the stored checksum of the first two fields of the record at this offset."""
+    (checksum,) = _HEAD_CHECKSUM.unpack_from(data, record_offset + _RECORD_HEAD.size)
+    return int(checksum)
 
 
 def seal(header: bytes, body: bytes) -> bytes:
@@ -76,8 +87,7 @@ def unseal(header: bytes, data: bytes) -> bytes:
         raise ValueError(f"it begins with {data[:offset]!r}, expected {header!r}")
     head = data[offset : offset + _RECORD_HEAD.size]
     body = data[offset + _BODY_OFFSET :]
-    head_end = offset + _RECORD_HEAD.size
-    if len(data) < offset + _BODY_OFFSET or _HEAD_CHECKSUM.unpack_from(data, head_end)[0] != zlib.crc32(head):
+    if len(data) < offset + _BODY_OFFSET or _head_checksum_at(data, offset) != zlib.crc32(head):
         raise ValueError("its record header is truncated or does not match its checksum")
     length, checksum = _RECORD_HEAD.unpack(head)
     if len(body) != length:

@@ -1,4 +1,4 @@
-"""Files that hold one record each, with a format version and a checksum."""
+"""Files that each hold one record (a typed msgspec value), with a format version and a checksum."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
 def check_format_versions(data_dir: Path) -> None:
     """Raise `UnsupportedFormat` if any file of a data directory has a version that this build does not read.
 
-    This only reads. Files that are damaged or unreadable are left to the code that uses them, which knows whether the
-    peer can do without them.
+    No file is changed. Damaged or unreadable files are ignored here: the code that uses a file knows whether the peer
+    can do without it.
     """
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):

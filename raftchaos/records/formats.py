@@ -1,13 +1,14 @@
 """The names and versions of the formats in which raftchaos stores data.
 
 A stored file begins with a header line such as `raftchaos halts 1`. A build reads exactly one version of each format.
-It refuses any other with `UnsupportedFormat` and leaves the file as it is; there are no migrations.
+It refuses any other version with `UnsupportedFormat` and leaves the file as it is; there are no migrations.
 
-Raise a version whenever a stored type changes, or the meaning of a stored value such as the name of a fault.
-`tests/unit/test_stored_formats.py` fails until you do. The commands and the state inside Raft's files have their own
-versions, in `raftchaos.core`.
+Increase a version whenever a stored type changes, or when the meaning of a stored value (such as the name of a fault)
+changes. `tests/unit/test_stored_formats.py` fails until you do. The commands and the state inside Raft's files have
+their own versions, in `raftchaos.core`.
 
-The reaper imports this module, so it uses only the standard library.
+This module uses only the standard library, because the *reaper* imports it: the watchdog process that reverts all
+faults if the main process dies.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class Format:
     name: str
     version: int
     remedy: str
-    """What a user can do about a file of another version, apart from running the build that wrote it."""
+    """The advice for a user who has a file of another version and cannot run the build that wrote it."""
 
     @property
     def header(self) -> bytes:
@@ -66,13 +67,13 @@ class Format:
         if name == _UNVERSIONED:
             raise self._unsupported(source, "an earlier", "no format version")
         if name == self.name and version != self.version:
-            build = "a later" if version > self.version else "an earlier"
-            raise self._unsupported(source, build, f"version {version}")
+            build_phrase = "a later" if version > self.version else "an earlier"
+            raise self._unsupported(source, build_phrase, f"version {version}")
 
-    def _unsupported(self, source: Path | str, build: str, actual_version: str) -> UnsupportedFormat:
+    def _unsupported(self, source: Path | str, build_phrase: str, version_phrase: str) -> UnsupportedFormat:
         return UnsupportedFormat(
-            f"{source} was written by {build} build of raftchaos and was left untouched: "
-            f"found {actual_version}, expected version {self.version} of the format {self.name!r}",
+            f"{source} was written by {build_phrase} build of raftchaos and was left untouched: "
+            f"found {version_phrase}, expected version {self.version} of the format {self.name!r}",
             hint=f"use the build that wrote it, or {self.remedy}",
             details={"format": self.name, "expected": self.version},
         )
@@ -84,18 +85,23 @@ DATA_DIRECTORY: Final = Format(
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
-"""The format of the identity file, which stands for the directory as a whole.
+"""The format of the identity file, whose version stands for the data directory as a whole.
 
-Its version also covers what has no header of its own (keys and certificates, the audit trail), and it rises with the
-version of the replicated state, so that a peer refuses the directory before it opens the Raft log.
+This version also covers the files that have no header of their own: keys, certificates and the audit trail. It is
+increased together with the version of the replicated state, so that a peer refuses the directory before it opens the
+Raft log.
 """
 HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
+"""The emergency stops (halts) that the peer obeys."""
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
-"""Faults can outlive the build that injected them. If this version ever rises, keep reading the earlier ones."""
+"""The record of how to revert each fault.
+
+Faults can outlive the build that injected them. If this version is ever increased, keep reading the earlier versions.
+"""
 _REJOIN: Final = "remove the node and let it join again with an empty data directory"
 RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, apart from the commands inside them."""

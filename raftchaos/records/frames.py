@@ -1,4 +1,7 @@
-"""Typed messages between the main process and its children: one record per `raftchaos.records.wire` frame."""
+"""Typed messages between the main process and its children.
+
+Each message is a *record* (a typed msgspec struct), sent in one length-prefixed *frame* (see `raftchaos.records.wire`).
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ def encode_frame(message: Record) -> bytes:
 def frame_receiver(message_type: type[T], on_message: Callable[[T], None], max_bytes: int) -> Callable[[bytes], None]:
     """Return a function that consumes a byte stream and calls `on_message` for each complete message.
 
-    That function raises FrameError if a message is not a valid `message_type` or exceeds `max_bytes`.
+    The returned function raises `FrameError` if a message is not a valid `message_type` or exceeds `max_bytes`.
     """
     decoder = FrameDecoder(max_bytes)
 

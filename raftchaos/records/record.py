@@ -1,7 +1,7 @@
 """Records: immutable, typed structs for data that is sent between processes or stored on disk.
 
-A record's class declares the type and range of each field. `unpack` either returns a record that satisfies them or
-raises, so later code never parses or validates the data again.
+A record's class declares the type and range of each field. `unpack` either returns a record with valid fields or raises
+an error, so later code never parses or validates the data again.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=
 
 
 class PeerMessage(msgspec.Struct, frozen=True, rename="camel", tag=True):
-    """The base class of messages between the agents of different peers. Fields from other releases are ignored."""
+    """The base class of messages between peers. Unknown fields, which other releases may send, are ignored."""
 
 
 def pack(value: Any) -> bytes:
@@ -47,7 +47,7 @@ def pack(value: Any) -> bytes:
 
 
 def unpack(data: bytes | msgspec.Raw, value_type: type[T]) -> T:
-    """Decode and validate the output of `pack`. Raises ValueError, which describes and locates the mismatch."""
+    """Decode and validate the output of `pack`. Raises `ValueError`, which says what is invalid and where."""
     try:
         return msgspec.msgpack.decode(data, type=value_type)
     except RecursionError:
@@ -60,7 +60,7 @@ def to_plain(value: Any) -> Any:
 
 
 def from_plain(value: Any, value_type: type[T]) -> T:
-    """Convert the output of `to_plain` back. Raises ValueError, which describes and locates the mismatch."""
+    """Convert the output of `to_plain` back to a record. Raises `ValueError`, which says what is invalid and where."""
     return msgspec.convert(value, value_type)
 
 
