@@ -173,15 +173,15 @@ class ProxyLink:
             await asyncio.wait([answer], timeout=0.1)
         return answer.result()
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         """Put a fault on a proxy. It is wanted until a revert, whatever becomes of this call."""
-        run, proxy = wanted.key, wanted.proxy
-        self._wanted[run] = (wanted.fault, proxy)
-        self._lease_end = max(self._lease_end, wanted.lease_end)
+        run, proxy = fault.key, fault.proxy
+        self._wanted[run] = (fault.fault, proxy)
+        self._lease_end = max(self._lease_end, fault.lease_end)
         effect = self._machine.prepared(run, f"proxy:{proxy}", "proxy")
 
         def put(process: ProxyProcess) -> bool:
-            on = process.put(run, wanted.fault, proxy, wanted.lease_end)
+            on = process.put(run, fault.fault, proxy, fault.lease_end)
             if on:
                 self._machine.began(effect)
             return on
@@ -215,9 +215,9 @@ class ProxyLink:
         """Drop the counters."""
         self._effects.pop(run, None)
 
-    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Give the process a deal, and ask what it has seen."""
-        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, deal))
+    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
+        """Give the process an assignment, and ask what it has seen."""
+        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, assignment))
         return seen
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:

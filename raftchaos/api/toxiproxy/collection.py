@@ -213,7 +213,7 @@ class ProxyCollection:
             if toxic.name in self._current_toxics(proxy):
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
-            injected_count = len(self._faults.types_and_proxies())
+            injected_count = len(self._faults.active_keys())
             unbound_count = sum(len(self._current_toxics(name)) for name in self._unbound)
             if injected_count + unbound_count >= limits.MAX_TOXICS:
                 raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
@@ -287,7 +287,7 @@ class ProxyCollection:
         """Return the toxics of a proxy, after dropping those that the peer has reverted."""
         toxics = self._toxics.setdefault(proxy, {})
         if proxy not in self._unbound:
-            active_keys = self._faults.types_and_proxies()
+            active_keys = self._faults.active_keys()
             for name in [name for name, toxic in toxics.items() if toxic.key not in active_keys]:
                 del toxics[name]
         return toxics
@@ -299,7 +299,7 @@ class ProxyCollection:
         return toxic
 
     def _is_enabled(self, proxy: str) -> bool:
-        return self._disabling_fault_keys.get(proxy) not in self._faults.types_and_proxies()
+        return self._disabling_fault_keys.get(proxy) not in self._faults.active_keys()
 
     async def _apply_toxic(self, proxy: str, toxic: Toxic) -> Json:
         """Store a toxic, and inject or update its fault unless the proxy is unbound."""
@@ -313,7 +313,7 @@ class ProxyCollection:
                 f"the proxy {proxy} uses TLS, so its toxics must not contain free text, but the attribute "
                 f"{text_attributes[0]} does; this API has no authentication, so use `raftchaos fault inject`"
             )
-        if toxic.key in self._faults.types_and_proxies():
+        if toxic.key in self._faults.active_keys():
             await self._faults.replace_all(toxic.key, toxic.faults())
         elif proxy not in self._unbound:
             key = await self._faults.inject(toxic.name, internal_proxy_name(proxy), toxic.faults())

@@ -270,7 +270,7 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def inject(self, fault_spec: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         """Inject a fault into a proxy, and return once it is active. The call is idempotent.
 
         If the call raises, the fault is either inactive or can be reverted with `revert`. A fault that is already

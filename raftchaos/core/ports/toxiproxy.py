@@ -88,7 +88,7 @@ class ToxiproxyBackend(Protocol):
 class UnmanagedFaultBackend(Protocol):
     """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
-    def types_and_proxies(self) -> Set[str]:
+    def active_keys(self) -> Set[str]:
         """Return the keys of the active faults.
 
         A key can disappear without a call to `revert`, because faults also end on a halt or if the main process stalls.

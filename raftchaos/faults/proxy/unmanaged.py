@@ -91,7 +91,7 @@ class UnmanagedFaults:
 
     # ---- queries
 
-    def types_and_proxies(self) -> Set[str]:
+    def active_keys(self) -> Set[str]:
         """Return the keys of the active faults."""
         return self._active.keys()
 

@@ -86,9 +86,9 @@ class UnresponsiveDataPlane(FakeDataPlane):
             self.refused += 1
             raise ProxyUnavailable("the proxy process does not answer")
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         self._must_answer()
-        await super().inject(wanted)
+        await super().inject(fault)
 
     async def revert(self, run: str) -> dict[str, int]:
         self._must_answer()

@@ -54,18 +54,18 @@ class FakeDataPlane:
         self._wanted = self.faults
         self._lease_ends[lease] = max(self._lease_ends[lease], end)
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         """Inject a fault into a proxy."""
-        self.set_lease(wanted.lease_end, wanted.lease)
-        if self._clock.boot() > self._lease_ends[wanted.lease]:
+        self.set_lease(fault.lease_end, fault.lease)
+        if self._clock.boot() > self._lease_ends[fault.lease]:
             raise Refused("the lease has ended")
-        if wanted.proxy not in self._proxies:
-            raise NotFound(f"there is no proxy {wanted.proxy}")
-        if wanted.key not in self._wanted:
-            self.injections.append(wanted.key)
-        self._wanted[wanted.key] = (wanted.fault, wanted.proxy)
-        self._under[wanted.key] = wanted.lease
-        self._effects.setdefault(wanted.key, {"touched": 0})
+        if fault.proxy not in self._proxies:
+            raise NotFound(f"there is no proxy {fault.proxy}")
+        if fault.key not in self._wanted:
+            self.injections.append(fault.key)
+        self._wanted[fault.key] = (fault.fault, fault.proxy)
+        self._under[fault.key] = fault.lease
+        self._effects.setdefault(fault.key, {"touched": 0})
 
     async def revert(self, run: str) -> dict[str, int]:
         """Revert a fault, and return its counters."""
@@ -94,9 +94,9 @@ class FakeDataPlane:
         if run not in self._wanted:
             self._effects.pop(run, None)
 
-    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
+    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
         """Accept an assignment, and return a trial report."""
-        return self.dealt(key_prefix, deal)
+        return self.dealt(key_prefix, assignment)
 
     def dealt(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         """Do the same as `exchange_trials`, synchronously."""

@@ -71,15 +71,15 @@ class FailingDataPlane(FakeDataPlane):
         self.seen_open: list[bool] = []
         self.seen_locked: list[bool] = []
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         self.seen_open.append(RUN in [record.run for record in self.journal.open_records()])
         self.seen_locked.append(not self.journal.try_lock())
-        assert "proxy" not in wanted.parameters
+        assert "proxy" not in fault.parameters
         if self.hangs:
             await asyncio.sleep(3600)
-        if wanted.key in self.fails_to_inject:
+        if fault.key in self.fails_to_inject:
             raise ProxyUnavailable("it is not there")
-        await super().inject(wanted)
+        await super().inject(fault)
 
     async def revert(self, run: str) -> dict[str, int]:
         if run in self.fails_to_revert:

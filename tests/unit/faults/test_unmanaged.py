@@ -83,7 +83,7 @@ async def test_a_fault_needs_no_node_lease_and_its_record_is_held_by_the_main_pr
     assert bench.proxy.faults == {f"{key}#0@web": ("latency", "web")}
     record = bench.journal.records()[key]
     assert (record.done, record.holder) == (False, f"{os.getpid()} {process_start_time(os.getpid())}")
-    assert bench.unmanaged.types_and_proxies() == {key}
+    assert bench.unmanaged.active_keys() == {key}
     assert bench.unmanaged.affects_target("proxy:web")
     inventory = await bench.executor.inventory()
     assert [(entry.run, entry.fault, entry.target, entry.mark, entry.origin) for entry in inventory] == [
@@ -91,7 +91,7 @@ async def test_a_fault_needs_no_node_lease_and_its_record_is_held_by_the_main_pr
     ]
     await bench.unmanaged.revert(key)
     await bench.unmanaged.revert(key)
-    assert (bench.proxy.faults, bench.unmanaged.types_and_proxies()) == ({}, set())
+    assert (bench.proxy.faults, bench.unmanaged.active_keys()) == ({}, set())
     assert bench.journal.records()[key].done
     assert not bench.unmanaged.affects_target("proxy:web")
 
@@ -102,7 +102,7 @@ async def test_a_fault_stays_active_while_the_main_process_renews_it(bench: Unma
         bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
         bench.unmanaged.wake()
         await asyncio.sleep(0.01)
-    assert bench.unmanaged.types_and_proxies() == {key}
+    assert bench.unmanaged.active_keys() == {key}
     assert len(bench.proxy.faults) == 1
 
 
@@ -114,7 +114,7 @@ async def test_a_fault_ends_if_the_main_process_stalls_for_too_long(bench: Unman
     with pytest.raises(RaftchaosError):
         await bench.inject("another")
     await bench.until(lambda: bench.journal.records()[key].done)
-    assert bench.unmanaged.types_and_proxies() == set()
+    assert bench.unmanaged.active_keys() == set()
     assert await bench.inject("another")
 
 
@@ -133,7 +133,7 @@ async def test_a_halt_reverts_faults_and_refuses_new_ones(bench: UnmanagedDriver
 async def test_a_fault_ends_when_the_node_lease_lapses_and_can_be_set_again(bench: UnmanagedDriver) -> None:
     key = await bench.inject()
     bench.unmanaged.on_lapsed(1)
-    assert bench.unmanaged.types_and_proxies() == set()
+    assert bench.unmanaged.active_keys() == set()
     await bench.until(lambda: not bench.proxy.faults)
     assert bench.journal.records()[key].done
     await bench.inject()
@@ -145,14 +145,14 @@ async def test_a_manually_reverted_fault_is_no_longer_active(bench: UnmanagedDri
     with bench.journal.lock(5):
         bench.journal.mark_done(key, (), "command")
     await bench.until(lambda: not bench.proxy.faults)
-    assert bench.unmanaged.types_and_proxies() == set()
+    assert bench.unmanaged.active_keys() == set()
 
 
 async def test_a_replacement_reuses_the_undo_record(bench: UnmanagedDriver) -> None:
     key = await bench.inject()
     with bench.journal.lock(5):  # Nothing is written, because the same undo plan reverts the replacement.
         await bench.unmanaged.replace_all(key, BLACKHOLE)
-    assert bench.unmanaged.types_and_proxies() == {key}
+    assert bench.unmanaged.active_keys() == {key}
     assert bench.proxy.faults == {f"{key}#0@web": ("blackhole", "web")}
     assert [(entry.fault, entry.mark) for entry in await bench.executor.inventory()] == [("blackhole", "")]
     await bench.unmanaged.revert(key)
@@ -172,7 +172,7 @@ async def test_a_failed_replacement_keeps_or_ends_the_original_fault(
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(type(error)):
         await bench.unmanaged.replace_all(key, BLACKHOLE)
-    assert bench.unmanaged.types_and_proxies() == ({key} if stands else set())
+    assert bench.unmanaged.active_keys() == ({key} if stands else set())
     assert list(bench.proxy.faults.values()) == [("latency", "web")] * stands
     assert len(bench.journal.open_records()) == stands
 
@@ -201,7 +201,7 @@ async def test_a_fault_reverted_during_its_replacement_does_not_come_back(
 async def test_a_failed_injection_leaves_nothing_behind(bench: UnmanagedDriver) -> None:
     with pytest.raises(RaftchaosError):
         await bench.unmanaged.inject("elsewhere", "nowhere", LATENCY)
-    assert bench.unmanaged.types_and_proxies() == set()
+    assert bench.unmanaged.active_keys() == set()
     assert bench.journal.open_records() == []
 
 
@@ -214,7 +214,7 @@ async def test_a_failed_revert_is_retried(bench: UnmanagedDriver, monkeypatch: p
 
     monkeypatch.setattr(bench.proxy, "revert", fail)
     await bench.unmanaged.revert(key)
-    assert bench.unmanaged.types_and_proxies() == set()
+    assert bench.unmanaged.active_keys() == set()
     assert bench.unmanaged.affects_target("proxy:web")
     assert not bench.journal.records()[key].done
     monkeypatch.setattr(bench.proxy, "revert", revert)
@@ -271,7 +271,7 @@ async def test_a_slow_revert_blocks_neither_renewals_nor_a_halt(
         for _ in range(3):
             bench.clock.now += 0.8 * limits.TOXIPROXY_LEASE
             await run_polls(bench)
-        assert bench.unmanaged.types_and_proxies() == {second}
+        assert bench.unmanaged.active_keys() == {second}
         assert len(bench.proxy.faults) == 1
         bench.halted = True
         await run_polls(bench)
@@ -317,7 +317,7 @@ async def test_a_failed_reinjection_ends_that_fault_and_all_later_ones(
     monkeypatch.setattr(bench.proxy, "inject", fail)
     with pytest.raises(ProxyUnavailable):
         await bench.unmanaged.reinject("web")
-    assert bench.unmanaged.types_and_proxies() == {keys[0]}
+    assert bench.unmanaged.active_keys() == {keys[0]}
     assert list(bench.proxy.faults) == [f"{keys[0]}#0@web"]
 
 
@@ -342,7 +342,7 @@ async def test_reinjection_waits_until_the_proxy_process_is_ready(
         await run_polls(bench)
         assert not reinjecting.done()
     await reinjecting
-    assert bench.unmanaged.types_and_proxies() == {key}
+    assert bench.unmanaged.active_keys() == {key}
     assert list(bench.proxy.faults) == [f"{key}#0@web"]
 
 
