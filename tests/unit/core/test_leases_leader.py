@@ -113,7 +113,7 @@ def test_a_node_that_has_just_registered_is_given_time_to_ping() -> None:
 def test_a_name_that_another_directory_has_taken_starts_anew() -> None:
     leader = Leader()
     assert leader.due(105.2) == [NodeFailed(TERM, "n1", 3)]
-    leader.state = cluster(node(directory="another"))
+    leader.state = cluster(node(data_directory_id="another"))
     assert leader.due(105.3) == []
     assert leader.ping(105.4, directory="another") is PingVerdict.WAITING
 
