@@ -178,7 +178,7 @@ def _alias_path(socket_path: Path) -> Path:
     The alias is for users and for tools such as curl, and points to the first peer that had the address. raftchaos
     itself does not use the alias, because that peer may be in another namespace.
     """
-    address_stem, _, _ = socket_path.name.rsplit(".", 2)
+    address_stem, *_ = socket_path.name.rsplit(".", 2)  # Drop the namespace and the extension.
     return socket_path.with_name(f"{address_stem}.sock")
 
 
