@@ -4,7 +4,7 @@
 
 writes `tests/data/schemas/FORMAT.txt`: the version, then one `PATH = DESCRIPTION` line for each part of the type.
 Within one version lines may be added (a new command, fault or parameter), because data that is already stored still
-means the same. Lines may not change or disappear: this program refuses to write that until the version is raised.
+means the same. Lines may not change or disappear: this program refuses such a change until the version is raised.
 
 Types are described by their structure, so renaming a class changes nothing unless its name is stored.
 """
@@ -144,7 +144,7 @@ def _describe_object(path: str, info: Any, enclosing: tuple[type, ...], describe
 
 
 def _field_with_default(field: inspect.Field) -> str:
-    """Defaults belong to the schema: many records omit the fields that have their default value."""
+    """Return a field's name and default. The default is part of the schema, because many records omit such values."""
     if field.required:
         return field.encode_name
     default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
@@ -189,7 +189,7 @@ def _names_within(path: str, info: inspect.Type) -> Iterator[str]:
 
 
 def _catalogue() -> dict[str, str]:
-    """The names of faults, probes and their parameters, which resolved experiments store as plain strings."""
+    """Describe the names of faults, probes and parameters, which resolved experiments store as plain strings."""
     parts: dict[str, str] = {}
     for name, fault in FAULTS.items():
         parts |= _describe_parameters(f"fault:{name}", fault.parameters)
@@ -226,7 +226,7 @@ def _recording() -> dict[str, str]:
 
 def current_schemas() -> dict[str, Schema]:
     """Return the schemas of this build by the names of their formats."""
-    # A format that contains another one lists its version, and so has to rise with it.
+    # A format that contains another one lists that version, so both versions must be raised together.
     contains_commands = {"version of commands": str(commands.VERSION)}
     contains_snapshot = {"version of snapshots": str(snapshot.VERSION)}
     directory = (
@@ -246,7 +246,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.UNDO_JOURNAL: _undo_journal(),
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,
     }
-    # Finished tasks and the memory of a search are encoded separately, and are bytes within a snapshot.
+    # Finished tasks and search checkpoints are encoded separately, and appear as bytes within a snapshot.
     state = (
         describe("state", snapshot._StoredSnapshot)
         | describe("finished", FinishedTask)
@@ -260,7 +260,7 @@ def current_schemas() -> dict[str, Schema]:
 
 
 def pinned_schema(name: str) -> Schema:
-    """Return the committed schema of a format; an empty one of version 0 if there is none yet."""
+    """Return the committed schema of a format, or an empty one of version 0 if there is none yet."""
     file = PINS / f"{name}.txt"
     return Schema.from_text(file.read_text()) if file.exists() else Schema(0, {})
 

@@ -9,17 +9,17 @@ from raftchaos.model.state.resolved import Pod, PodRule, ResolvedFault, Resolved
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 
-def plan_first_run(world: StateMachineDriver, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
+def plan_first_run(driver: StateMachineDriver, mode: str = "parallel", task: str = "t", **changes: Any) -> str:
     """Submit a task, plan its first runs, and return the id of the first."""
-    world.accept(task, orchestration(mode, **changes))
-    world.plan()
-    return str(world.state.runs_of(task)[0].id)
+    driver.accept(task, orchestration(mode, **changes))
+    driver.plan()
+    return str(driver.state.runs_of(task)[0].id)
 
 
-def start_run(world: StateMachineDriver, run: str, **changes: Any) -> dict[str, Any]:
+def start_run(driver: StateMachineDriver, run: str, **changes: Any) -> dict[str, Any]:
     """Apply the StartRun command that node n1 would send, with `changes` to its fields."""
     values: dict[str, Any] = {"node": "n1", "incarnation": 1, "directory": "dir-n1", "targets": ["proxy:web"]}
-    return world.do(c.StartRun(run, **{**values, **changes}))
+    return driver.do(c.StartRun(run, **{**values, **changes}))
 
 
 WEB_POD_RULE = PodRule("shop", {"app": "web"})
@@ -27,5 +27,5 @@ WEB_POD_RULE = PodRule("shop", {"app": "web"})
 
 def pod_step(name: str, *nodes: str, fault: str = "latency") -> ResolvedStep:
     """Return a step that targets one pod on each of the nodes."""
-    chosen = tuple(Pod("shop", f"web-{node}", f"uid-{node}", "web", node) for node in nodes)
-    return step(name, faults=(ResolvedFault(fault, {}),), pod_rules=(WEB_POD_RULE,), pods=chosen)
+    selected_pods = tuple(Pod("shop", f"web-{node}", f"uid-{node}", "web", node) for node in nodes)
+    return step(name, faults=(ResolvedFault(fault, {}),), pod_rules=(WEB_POD_RULE,), pods=selected_pods)

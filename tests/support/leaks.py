@@ -1,10 +1,10 @@
 """A pytest plugin that fails the test which leaves a socket, file, transport or event loop unclosed.
 
-Python reports such an object with a `ResourceWarning` when the garbage collector finds it, normally during some later,
-innocent test. This plugin collects the garbage at the end of every test instead. That is cheap because whatever
+Python reports such an object with a `ResourceWarning` when the garbage collector finds it, normally during a later,
+unrelated test. This plugin collects the garbage at the end of every test instead. That is cheap because whatever
 survives is frozen (`gc.freeze`), so each collection looks only at the objects that one test has created.
 
-An object that outlives the test which created it, such as one of a module's fixture, is frozen too and is not checked.
+An object that outlives the test which created it, such as a module-scoped fixture, is frozen too and is not checked.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A driver that writes to a store through a ledger and reads the writes back."""
+"""A driver that writes to a store through a write audit and reads the writes back."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ async def write_and_verify(
 ) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
     settings = WriteAuditRequest(load, 1, False, 20.0)
-    ledger = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
-    task = asyncio.create_task(ledger.run())
+    audit = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
+    task = asyncio.create_task(audit.run())
     try:
         for _ in range(writes):
-            await ledger.write()
+            await audit.write()
         between()
-        ledger.update(replace(settings, is_due=True))
+        audit.update(replace(settings, is_due=True))
         async with asyncio.timeout(30):
-            while not ((tally := ledger.take_report()) and tally.is_final):  # noqa: ASYNC110
+            while not ((status := audit.take_report()) and status.is_final):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        return tally
+        return status
     finally:
         task.cancel()
         await asyncio.wait([task])
 
 
-def anomaly_ranges(tally: WriteAuditStatus) -> list[tuple[tuple[int, int], ...]]:
+def anomaly_ranges(status: WriteAuditStatus) -> list[tuple[tuple[int, int], ...]]:
     """Return the ranges of the writes that were lost, duplicated, reordered and unconfirmed, in this order."""
-    findings = tally.findings
-    assert findings is not None, tally.failure
+    findings = status.findings
+    assert findings is not None, status.failure
     return [
         anomaly.numbers for anomaly in (findings.lost, findings.duplicated, findings.out_of_order, findings.unconfirmed)
     ]

@@ -24,11 +24,11 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     """An event loop that runs in virtual time."""
 
     def __init__(self) -> None:
-        self.jumping = _JumpingSelector()
-        super().__init__(self.jumping)
+        self._virtual_selector = _JumpingSelector()
+        super().__init__(self._virtual_selector)
 
     def time(self) -> float:
-        return self.jumping.now
+        return self._virtual_selector.now
 
 
 class VirtualClock:

@@ -81,17 +81,17 @@ class UnresponsiveDataPlane(FakeDataPlane):
         self.answers = True
         self.refused = 0
 
-    def _must_answer(self) -> None:
+    def _require_available(self) -> None:
         if not self.answers:
             self.refused += 1
             raise ProxyUnavailable("the proxy process does not answer")
 
     async def inject(self, fault: FaultSpec) -> None:
-        self._must_answer()
+        self._require_available()
         await super().inject(fault)
 
     async def revert(self, run: str) -> dict[str, int]:
-        self._must_answer()
+        self._require_available()
         return await super().revert(run)
 
 

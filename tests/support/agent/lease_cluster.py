@@ -107,7 +107,7 @@ def peer_context(log: FaultyReplica, incarnation: int = 1, clock: VirtualClock |
 
 
 class LeasePeer:
-    """The lease keeper, the leader role and the registration of one peer."""
+    """The lease renewer, the leader role and the registration of one peer."""
 
     def __init__(self, cluster: LeaseCluster, name: str, plan: Planner = lambda _state, _now_ms, _health: []) -> None:
         self.name = name

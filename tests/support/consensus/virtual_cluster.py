@@ -54,7 +54,7 @@ def append_entries(term: int, previous: tuple[int, int], entries: Sequence[LogEn
 
 
 def acknowledgment(term: int, index: int, *, recovering: bool = False) -> Message:
-    """Return a follower's statement that it has the log up to `index`."""
+    """Return a follower's acknowledgment that it has the log up to `index`."""
     return {
         "type": "next_node_idx",
         "term": term,
@@ -121,7 +121,7 @@ class VirtualJournal(MemoryJournal):
 
 @dataclass
 class VirtualPeer:
-    """One process: the owner and the network of a `RaftNode`. Its state machine is a list of request ids."""
+    """A process that owns a `RaftNode` and acts as its network. Its state machine is a list of request IDs."""
 
     cluster: VirtualCluster
     name: str
@@ -154,7 +154,7 @@ class VirtualPeer:
         return self.state.library.commit_index
 
     def tick(self) -> None:
-        """Tick until the node asks for no more."""
+        """Tick the node until it no longer requests another tick."""
         self.awake = True
         while self.awake:
             self.awake = False
@@ -233,7 +233,7 @@ class VirtualCluster:
         self.wall_clock_offsets: dict[str, float] = {}
         self.sync_delay: Callable[[], float] = lambda: 0.0
         self.message_delays: Callable[[Message], Sequence[float]] | None = None
-        """If set, it returns one delay for each copy of a message to deliver, in any order. Otherwise as on TCP."""
+        """A function that returns one delay per copy of a message. If None, messages arrive once and in order."""
         self.latency: Callable[[], float] = lambda: 0.001
         entries = [FIRST_ENTRY]
         for name in voters + observers:

@@ -19,11 +19,11 @@ def assert_refused(result: dict[str, Any], code: str, *words: str) -> dict[str, 
     return result
 
 
-def active_run(world: StateMachineDriver, task: str = "t", **changes: Any) -> str:
+def active_run(driver: StateMachineDriver, task: str = "t", **changes: Any) -> str:
     """Submit a task with one long step, wait until it is active, and return the ID of its first run."""
-    world.accept(task, orchestration("parallel", step("one", 100), **changes))
-    world.pass_time(1)
-    first_run = world.state.runs_of(task)[0]
+    driver.accept(task, orchestration("parallel", step("one", 100), **changes))
+    driver.pass_time(1)
+    first_run = driver.state.runs_of(task)[0]
     assert first_run.status is RunStatus.ACTIVE
     return str(first_run.id)
 

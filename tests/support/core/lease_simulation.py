@@ -50,7 +50,7 @@ class SimulatedMachine:
         self.frozen_until = 0.0
         self.applied = 0
         self.state = ClusterState()
-        self.slow = 0.0
+        self.max_apply_delay = 0.0
 
 
 class LeadingPeer(SimulatedMachine):
@@ -92,8 +92,10 @@ class LeaseSimulation:
         self.loss = 0.0
         self.delay = 0.02
         self.commit_delay = 0.01
-        self.unpinged = 0.2
-        self.failures = self.renewals = self.lapses = 0
+        self.skipped_ping_share = 0.2
+        self.failures = 0
+        self.renewals = 0
+        self.lapses = 0
         self.incarnation = 0
         self.restart()
         self.elect()
@@ -142,9 +144,9 @@ class LeaseSimulation:
         self.leader = self.rng.choice(self.peers)
         peer = self.leader
         term = self.term
-        self.on(peer, self.rng.uniform(0.0, 0.3), lambda: self.learn(peer, term))
+        self.on(peer, self.rng.uniform(0.0, 0.3), lambda: self.learn_of_election(peer, term))
 
-    def learn(self, peer: LeadingPeer, term: int) -> None:
+    def learn_of_election(self, peer: LeadingPeer, term: int) -> None:
         if term <= peer.term:
             return
         peer.term = term
@@ -179,7 +181,11 @@ class LeaseSimulation:
             self.failures += 1
             self.check_failure(command)
         for machine in (self.node, *self.peers):
-            self.on(machine, self.rng.uniform(0, machine.slow or 0.01), lambda machine=machine: self.catch_up(machine))
+            self.on(
+                machine,
+                self.rng.uniform(0, machine.max_apply_delay or 0.01),
+                lambda machine=machine: self.catch_up(machine),
+            )
 
     def catch_up(self, machine: SimulatedMachine) -> None:
         goal = self.rng.randint(machine.applied, len(self.log))
@@ -187,9 +193,9 @@ class LeaseSimulation:
             machine.applied += 1
             machine.state = apply(machine.state, self.log[machine.applied - 1], machine.applied)
         if machine.applied < len(self.log):
-            self.on(machine, self.rng.uniform(0.001, machine.slow or 0.01), lambda: self.catch_up(machine))
+            self.on(machine, self.rng.uniform(0.001, machine.max_apply_delay or 0.01), lambda: self.catch_up(machine))
         if machine is self.node:
-            self.note(self.lease.on_applied(machine.applied, self.clock(machine)))
+            self.check_lease_change(self.lease.on_applied(machine.applied, self.clock(machine)))
 
     # ---- the node -----------------------------------------------------------------------------------------------
 
@@ -214,14 +220,14 @@ class LeaseSimulation:
             NODE, incarnation, "dir", self.lease.ping(self.clock(self.node)), self.node.applied, self.lease.newest_pong
         )
         for peer in self.peers:  # A real node pings the presumed leader. This one usually pings both peers.
-            if self.rng.random() >= self.unpinged:
+            if self.rng.random() >= self.skipped_ping_share:
                 self.send(peer, lambda peer=peer: self.on_ping(peer, ping))
 
     def on_pong(self, incarnation: int, seq: int, commit_index: int) -> None:
         if incarnation == self.incarnation:
-            self.note(self.lease.on_pong(seq, commit_index, self.clock(self.node)))
+            self.check_lease_change(self.lease.on_pong(seq, commit_index, self.clock(self.node)))
 
-    def note(self, change: LeaseChange) -> None:
+    def check_lease_change(self, change: LeaseChange) -> None:
         self.lapses += change.expired_epoch is not None
         if change.renewed:
             self.renewals += 1
@@ -292,7 +298,7 @@ class LeaseSimulation:
         elif kind == 4:
             self.commit_delay = rng.choice((0.01, 0.5, 7.0))
         elif kind == 5:
-            rng.choice((self.node, *self.peers)).slow = rng.choice((1.0, 3.0, 8.0))
+            rng.choice((self.node, *self.peers)).max_apply_delay = rng.choice((1.0, 3.0, 8.0))
         elif kind == 6:
             self.restart()
         else:
@@ -303,11 +309,11 @@ class LeaseSimulation:
         self.delay = 0.02
         self.commit_delay = 0.01
         for machine in (self.node, *self.peers):
-            machine.slow = 0.0
+            machine.max_apply_delay = 0.0
 
     def heal(self) -> None:
         self.calm()
-        self.unpinged = 0.0
+        self.skipped_ping_share = 0.0
         for machine in (self.node, *self.peers):
             machine.frozen_until = min(machine.frozen_until, self.now)
 

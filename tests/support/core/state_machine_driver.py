@@ -111,7 +111,7 @@ class StateMachineDriver:
         """The result of each probe, by name. The default is `PROBE_PASSED`."""
         self.arriving: dict[str, tuple[int, int]] = {}
         """The requests and connections per second that arrive at each proxy of n1."""
-        self.machine.events.subscribe(self._note)
+        self.machine.events.subscribe(self._record_event)
         self.do(c.LeaderStarted(1, "n1"))
         for index in range(nodes):
             self.add_node(f"n{index + 1}", proxies)
@@ -260,10 +260,10 @@ class StateMachineDriver:
         for _ in range(100):
             before = self.state
             planned = self.plan()
-            acted = [self._act(name) for name in sorted(self.nodes)]
+            acted = [self._act_as_agent(name) for name in sorted(self.nodes)]
             if not planned and not any(acted) and before == self.state:
                 return
-        raise AssertionError("it never settles")
+        raise AssertionError("the planner and the nodes keep changing the state")
 
     def pass_time(self, seconds: float, tick: float = 0.5) -> None:
         """Advance time in steps of `tick` seconds."""
@@ -292,7 +292,7 @@ class StateMachineDriver:
             self.settle()
         return self.result(task)
 
-    def _act(self, name: str) -> bool:
+    def _act_as_agent(self, name: str) -> bool:
         """Act as the agent of a node, and return whether that changed the state."""
         node = self.nodes[name]
         if not node.up or name not in self.state.nodes:
@@ -303,12 +303,12 @@ class StateMachineDriver:
             if run is None:
                 continue
             if run.status is RunStatus.PLANNED and run.node in (name, ANY_NODE):
-                acted |= self._ask(run, name)
+                acted |= self._request_start(run, name)
             elif run.node == name and run.live:
                 acted |= self._go_on(run, name)
         return acted
 
-    def _ask(self, run: Run, name: str) -> bool:
+    def _request_start(self, run: Run, name: str) -> bool:
         record = self.state.nodes[name]
         task = self.state.tasks[run.id.task]
         node = self.nodes[name]
@@ -337,7 +337,7 @@ class StateMachineDriver:
             return report("revertFailed" if node.stuck else "succeeded", "stuck" if node.stuck else "")
         return False
 
-    def _note(self, event: Any) -> None:
+    def _record_event(self, event: Any) -> None:
         """Add a line to the timeline for each status change of a run or task."""
         seconds = (event.wall_ms - START_MS) / 1000
         if event.run:

@@ -180,12 +180,9 @@ def uneditable(document: Document) -> Iterator[str]:
 
 def unique_numbers(document: Document) -> Iterator[str]:
     """Require unique panel IDs, and unique query IDs within each panel."""
-    numbers = Counter(panel["id"] for panel in (*document["panels"], *panels(document)) if panel["type"] != "row")
     rows = Counter(panel["id"] for panel in document["panels"] if panel["type"] == "row")
     id_counts = Counter(panel["id"] for panel in panels(document)) + rows
-    yield from (
-        f"{count} panels have the number {number}" for number, count in id_counts.items() if count > 1 and numbers
-    )
+    yield from (f"{count} panels have the number {number}" for number, count in id_counts.items() if count > 1)
     for panel in panels(document):
         query_ids = [target["refId"] for target in panel["targets"]]
         if len(set(query_ids)) != len(query_ids):
@@ -310,9 +307,9 @@ def _check_template_variable(document: Document, name: str) -> Iterator[str]:
     expected = {"label": name.title(), "multi": True, "includeAll": True, "allValue": ALL_VALUES}
     if len(variables) != 1:
         yield f"there is no variable {name} that is a query"
-    elif {key: variables[0].get(key) for key in expected} != expected or variables[0]["datasource"][
-        "uid"
-    ] != "$datasource":
+        return
+    settings = {key: variables[0].get(key) for key in expected}
+    if settings != expected or variables[0]["datasource"]["uid"] != "$datasource":
         yield f"the variable {name} is not {expected}"
 
 

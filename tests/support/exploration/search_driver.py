@@ -55,7 +55,7 @@ class Service(Protocol):
 class SearchStrategy(Protocol):
     """The leader's side of a search: it receives trial reports and returns assignments."""
 
-    def on_report(self, now_ms: float, node: str, seen: TrialReport) -> None: ...
+    def on_report(self, now_ms: float, node: str, report: TrialReport) -> None: ...
 
     def next_assignment(self, now_ms: float, node: str) -> Assignment: ...
 
@@ -65,21 +65,24 @@ class _Node:
     """A node's current assignment, and its observations since the last trial report."""
 
     entry: bool
-    deal: Assignment = field(default_factory=Assignment)
-    dealt_ms: int = 0
-    hands: dict[str, tuple[float, list[TrialToken]]] = field(default_factory=dict)
+    assignment: Assignment = field(default_factory=Assignment)
+    assigned_at_ms: int = 0
+    trials_by_endpoint: dict[str, tuple[float, list[TrialToken]]] = field(default_factory=dict)
     ended: list[TrialOutcome] = field(default_factory=list)
     unused: list[int] = field(default_factory=list)
-    others: dict[str, list[int]] = field(default_factory=lambda: defaultdict(lambda: [0, 0]))
+    non_participants: dict[str, list[int]] = field(default_factory=lambda: defaultdict(lambda: [0, 0]))
     requests: Counter[str] = field(default_factory=Counter)
-    tickets: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
-    met: Counter[int] = field(default_factory=Counter)
+    tokens_by_proxy: dict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
+    requests_by_fault: Counter[int] = field(default_factory=Counter)
 
-    def take(self, deal: Assignment, now_ms: int) -> None:
-        self.unused += [trial.number for _, trials in self.hands.values() for trial in trials]
-        self.deal = deal
-        self.dealt_ms = now_ms
-        self.hands = {hand.endpoint: (hand.share, list(reversed(hand.tokens))) for hand in deal.endpoints}
+    def accept(self, assignment: Assignment, now_ms: int) -> None:
+        self.unused += [trial.number for _, trials in self.trials_by_endpoint.values() for trial in trials]
+        self.assignment = assignment
+        self.assigned_at_ms = now_ms
+        self.trials_by_endpoint = {
+            endpoint_assignment.endpoint: (endpoint_assignment.share, list(reversed(endpoint_assignment.tokens)))
+            for endpoint_assignment in assignment.endpoints
+        }
 
 
 class SearchDriver:
@@ -87,7 +90,7 @@ class SearchDriver:
 
     Args:
         entries: The number of nodes that have the entry proxy.
-        apart: Whether the other proxies are on an additional node instead of the first one.
+        separate_backend: Whether the other proxies are on an additional node instead of the first one.
         loss: The share of trial reports, and of assignments, that is lost.
         passes: For each proxy, the share of calls that carry the trial token.
     """
@@ -99,7 +102,7 @@ class SearchDriver:
         seed: int = 0,
         *,
         entries: int = 1,
-        apart: bool = False,
+        separate_backend: bool = False,
         loss: float = 0.0,
         passes: Mapping[str, float] | None = None,
         search: SearchStrategy | None = None,
@@ -108,7 +111,10 @@ class SearchDriver:
         self.service = service
         self._seed = seed
         self.search = search or SearchEngine(exploration, seed, 1, None)
-        self.now_ms = self.harmed = self.participants = self.requests = 0
+        self.now_ms = 0
+        self.harmed = 0
+        self.participants = 0
+        self.requests = 0
         self.dealt: Callable[[FaultSet], None] = lambda faults: None
         """A callback for each assigned trial that has faults."""
         self.changes: Callable[[int, int], int] = lambda fault, requests: requests
@@ -118,21 +124,21 @@ class SearchDriver:
         self._loss = loss
         self._passes = passes or {}
         self._random = Random(seed)
-        self._nodes = {f"n{index}": _Node(index < entries) for index in range(entries + apart)}
-        self._behind = self._nodes[f"n{entries if apart else 0}"]
+        self._nodes = {f"n{index}": _Node(index < entries) for index in range(entries + separate_backend)}
+        self._backend_node = self._nodes[f"n{entries if separate_backend else 0}"]
         self._entries = entries
-        self._opaque = {candidate.proxy for candidate in exploration.candidates if candidate.everybody}
-        self._ends: list[tuple[float, int, _Node, TrialOutcome]] = []
+        self._opaque_proxies = {candidate.proxy for candidate in exploration.candidates if candidate.everybody}
+        self._pending_outcomes: list[tuple[float, int, _Node, TrialOutcome]] = []
         self._order = count()
 
     def findings(self) -> Findings:
         assert isinstance(self.search, SearchEngine)
         return self.search.findings()
 
-    def elect(self, known: Findings) -> None:
+    def elect(self, logged_findings: Findings) -> None:
         """Replace the leader with one that resumes from the findings in the log."""
         self._term += 1
-        self.search = SearchEngine(self.exploration, self._seed, self._term, unpack(pack(known), Findings))
+        self.search = SearchEngine(self.exploration, self._seed, self._term, unpack(pack(logged_findings), Findings))
 
     def finish(self, seconds: float, every: float = 2.0) -> Findings:
         """Run until the search ends or `seconds` have passed, and return the findings."""
@@ -146,32 +152,32 @@ class SearchDriver:
     def run(self, seconds: float) -> None:
         for _ in range(round(1000 * seconds / TICK_MS)):
             for node in self._nodes.values():
-                if self.now_ms - node.dealt_ms >= 1000 * limits.TRIAL_LIFETIME:
-                    node.take(Assignment(), self.now_ms)
-            if self._behind.deal.global_fault is not None:
-                self.turn_ms[self._behind.deal.global_fault] += TICK_MS
+                if self.now_ms - node.assigned_at_ms >= 1000 * limits.TRIAL_LIFETIME:
+                    node.accept(Assignment(), self.now_ms)
+            if self._backend_node.assignment.global_fault is not None:
+                self.turn_ms[self._backend_node.assignment.global_fault] += TICK_MS
             for endpoint, rate in self.service.rates.items():
                 noise = self.service.noise(endpoint, self.now_ms)
                 for node in self._nodes.values():
                     if node.entry:
                         self._serve(node, endpoint, rate / self._entries * TICK_MS / 1000, noise)
             self.now_ms += TICK_MS
-            while self._ends and self._ends[0][0] <= self.now_ms:
-                _, _, node, ended = heappop(self._ends)
+            while self._pending_outcomes and self._pending_outcomes[0][0] <= self.now_ms:
+                _, _, node, ended = heappop(self._pending_outcomes)
                 node.ended.append(ended)
             for index, (name, node) in enumerate(self._nodes.items()):
                 self._report(name, node, self.now_ms + 60 * index)
 
-    def _some(self, expected: float) -> int:
+    def _round_randomly(self, expected: float) -> int:
         """Round a number up or down at random, so that its expected value is preserved."""
         return int(expected + self._random.random())
 
     def _serve(self, node: _Node, endpoint: str, expected: float, noise: float) -> None:
         random = self._random
-        global_fault = self._behind.deal.global_fault
+        global_fault = self._backend_node.assignment.global_fault
         global_faults = () if global_fault is None else (global_fault,)
-        share, trials = node.hands.get(endpoint, (0.0, []))
-        requests = self._some(expected * random.uniform(0.6, 1.4))
+        share, trials = node.trials_by_endpoint.get(endpoint, (0.0, []))
+        requests = self._round_randomly(expected * random.uniform(0.6, 1.4))
         participant_count = min(len(trials), sum(random.random() < share for _ in range(requests)))
         self.requests += requests
         self.participants += participant_count
@@ -185,51 +191,67 @@ class SearchDriver:
             )
             faults = tuple(sorted((*applied_faults, *global_faults)))
             result, took_ms, calls, form = self.service.answer(endpoint, faults)
-            self._behind.met.update(fault for fault in faults if self.exploration.candidates[fault].proxy in calls)
+            self._backend_node.requests_by_fault.update(
+                fault for fault in faults if self.exploration.candidates[fault].proxy in calls
+            )
             self.harmed += result in (ResponseClass.FAILED, ResponseClass.LATE)
             if result is ResponseClass.SERVED and random.random() < noise:
                 result = ResponseClass.FAILED
             for proxy, call_count in calls.items():
-                self._behind.requests[proxy] += call_count
-                if proxy not in proxies_without_token and proxy not in self._opaque:
-                    self._behind.tickets[proxy] += [trial.number] * call_count
+                self._backend_node.requests[proxy] += call_count
+                if proxy not in proxies_without_token and proxy not in self._opaque_proxies:
+                    self._backend_node.tokens_by_proxy[proxy] += [trial.number] * call_count
             end_ms = self.now_ms + start * TICK_MS + took_ms
-            heappush(self._ends, (end_ms, next(self._order), node, TrialOutcome(trial.number, result, took_ms, form)))
+            heappush(
+                self._pending_outcomes,
+                (end_ms, next(self._order), node, TrialOutcome(trial.number, result, took_ms, form)),
+            )
         if other_count := requests - participant_count:
             # One simulated request represents all requests that are not participants.
             result, _, calls, _ = self.service.answer(endpoint, global_faults)
             broken = result in (ResponseClass.FAILED, ResponseClass.LATE)
             self.harmed += other_count * broken
-            node.others[endpoint][0] += other_count
-            node.others[endpoint][1] += other_count if broken else min(other_count, self._some(other_count * noise))
+            node.non_participants[endpoint][0] += other_count
+            node.non_participants[endpoint][1] += (
+                other_count if broken else min(other_count, self._round_randomly(other_count * noise))
+            )
             for proxy, call_count in calls.items():
-                self._behind.requests[proxy] += call_count * other_count
+                self._backend_node.requests[proxy] += call_count * other_count
 
     def _report(self, name: str, node: _Node, now_ms: int) -> None:
         proxies = tuple(
             ProxyObservation(proxy, 0, 0, call_count, ())
-            if proxy in self._opaque
-            else ProxyObservation(proxy, call_count, 0, 0, tuple(node.tickets.get(proxy, ())))
+            if proxy in self._opaque_proxies
+            else ProxyObservation(proxy, call_count, 0, 0, tuple(node.tokens_by_proxy.get(proxy, ())))
             for proxy, call_count in node.requests.items()
         )
-        endpoints = tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in node.others.items())
+        endpoints = tuple(NonParticipantCounts(endpoint, *counts) for endpoint, counts in node.non_participants.items())
         injected = tuple(
             InjectionCounts(fault, self.changes(fault, call_count), call_count)
-            for fault, call_count in node.met.items()
+            for fault, call_count in node.requests_by_fault.items()
         )
-        open_from = min((ended.trial_number for _, _, owner, ended in self._ends if owner is node), default=MAX_INT64)
+        open_from = min(
+            (ended.trial_number for _, _, owner, ended in self._pending_outcomes if owner is node), default=MAX_INT64
+        )
         report = TrialReport(
-            tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.deal.global_fault, open_from
+            tuple(node.ended), tuple(node.unused), endpoints, proxies, injected, node.assignment.global_fault, open_from
         )
-        for collection in (node.ended, node.unused, node.others, node.requests, node.tickets, node.met):
+        for collection in (
+            node.ended,
+            node.unused,
+            node.non_participants,
+            node.requests,
+            node.tokens_by_proxy,
+            node.requests_by_fault,
+        ):
             collection.clear()
         if self._random.random() < self._loss:
             return
         self.search.on_report(now_ms, name, report)
         assignment = self.search.next_assignment(now_ms, name)
-        for hand in assignment.endpoints:
-            for trial in hand.tokens:
+        for endpoint_assignment in assignment.endpoints:
+            for trial in endpoint_assignment.tokens:
                 if trial.faults:
                     self.dealt(trial.faults)
         if self._random.random() >= self._loss:
-            node.take(assignment, self.now_ms)
+            node.accept(assignment, self.now_ms)

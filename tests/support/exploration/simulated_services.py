@@ -81,7 +81,7 @@ class SimulatedShop:
         return ServiceResponse(ResponseClass.LATE if took_ms > LATE_MS else result, took_ms, call_counts)
 
     def _use(
-        self, proxy: str, active: dict[str, str], seen: Counter[str], caches: bool, depth: int
+        self, proxy: str, active: dict[str, str], call_counts: Counter[str], caches: bool, depth: int
     ) -> tuple[bool, float]:
         """Call a dependency, with its cache and fallbacks. Return whether that succeeded, and the milliseconds."""
         call = self.calls[proxy]
@@ -89,19 +89,22 @@ class SimulatedShop:
             return True, 1.0
         spent_ms = 0.0
         for _ in range(call.retries + 1):
-            seen[proxy] += 1
-            succeeded, ms = (
-                (False, 2.0) if active.get(proxy) == "down" else (True, call.ms + SLOW_MS * (proxy in active))
-            )
-            for inner in call.inner if succeeded else ():
-                answered, more_ms = self._use(inner, active, seen, caches, depth + 1)
-                succeeded = succeeded and (answered or not self.calls[inner].needed)
-                ms = ms + more_ms
+            call_counts[proxy] += 1
+            if active.get(proxy) == "down":
+                succeeded = False
+                ms = 2.0
+            else:
+                succeeded = True
+                ms = call.ms + (SLOW_MS if proxy in active else 0.0)
+                for inner in call.inner:
+                    answered, inner_ms = self._use(inner, active, call_counts, caches, depth + 1)
+                    succeeded = succeeded and (answered or not self.calls[inner].needed)
+                    ms += inner_ms
             spent_ms += min(ms, call.timeout_ms)
             if succeeded and ms <= call.timeout_ms:
                 return True, spent_ms
         for fallback in call.fallbacks if depth < 3 else ():
-            succeeded, ms = self._use(fallback, active, seen, caches, depth + 3)
+            succeeded, ms = self._use(fallback, active, call_counts, caches, depth + 3)
             spent_ms += ms
             if succeeded or (self.lenient and not self.calls[fallback].needed):
                 return True, spent_ms
@@ -130,9 +133,8 @@ class SimulatedShop:
             for faults in self._sets(endpoint, size):
                 if faults not in spots and not any((fault,) in spots for fault in faults):
                     uncached_answer = self.answer(endpoint, faults, caches=False)
-                    if (uncached_answer.result is ResponseClass.FAILED or uncached_answer.took_ms > 700) and self.share(
-                        endpoint, faults
-                    ) >= 0.3:
+                    may_break = uncached_answer.result is ResponseClass.FAILED or uncached_answer.took_ms > 700
+                    if may_break and self.share(endpoint, faults) >= 0.3:
                         spots.add(faults)
         return spots
 
@@ -151,20 +153,22 @@ class SimulatedShop:
 class CircuitBreakerShop(SimulatedShop):
     """A shop with a circuit breaker: after three consecutive failures of `prices`, 100 requests skip it."""
 
-    opened = _failures = _open_for = 0
+    opened = 0
+    _failures = 0
+    _open_for = 0
 
     def _use(
-        self, proxy: str, active: dict[str, str], seen: Counter[str], caches: bool, depth: int
+        self, proxy: str, active: dict[str, str], call_counts: Counter[str], caches: bool, depth: int
     ) -> tuple[bool, float]:
         if proxy == "prices" and self._open_for:
             self._open_for -= 1
-            return super()._use("catalogue", active, seen, caches, depth)
+            return super()._use("catalogue", active, call_counts, caches, depth)
         if proxy == "prices":
             self._failures = self._failures + 1 if proxy in active else 0
             if self._failures >= 3:
                 self.opened = self.opened + 1
                 self._open_for = 100
-        return super()._use(proxy, active, seen, caches, depth)
+        return super()._use(proxy, active, call_counts, caches, depth)
 
 
 class BurstyNoise:

@@ -23,8 +23,8 @@ class FakeAnalyst:
         return self.answer(what, **fields)
 
     def answer(self, what: str, **fields: Any) -> bytes:
-        question = Query(1, self._clock.boot() + 60, what, fields)
-        answer = self.desk.handle_message(unpack(pack(question), Query))
+        query = Query(1, self._clock.boot() + 60, what, fields)
+        answer = self.desk.handle_message(unpack(pack(query), Query))
         if isinstance(answer, QueryFailure):
             raise error_from_code(answer.code, answer.message, hint=answer.hint)
         assert isinstance(answer, QueryResult)

@@ -392,6 +392,6 @@ class ServedPeers:
     addresses: list[str]
     client: Client
 
-    async def stop(self, place: int) -> None:
-        self.peers[place].feed.close()
-        await self.servers[place].stop()
+    async def stop(self, index: int) -> None:
+        self.peers[index].feed.close()
+        await self.servers[index].stop()

@@ -107,7 +107,7 @@ class InMemoryReplica:
         self._network = network
         self._term = 0
         self._applied = 0
-        self._seen_at_start = len(network.log)
+        self._log_length_at_start = len(network.log)
         self._results: dict[str, ProposalResult] = {}
         self._in_flight = 0
         self._scheduled = False
@@ -128,9 +128,9 @@ class InMemoryReplica:
         """Schedule one pass that applies new entries and runs the callbacks."""
         if not self._scheduled and not self.stopped:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._turn)
+            asyncio.get_running_loop().call_soon(self._apply_and_notify)
 
-    def _turn(self) -> None:
+    def _apply_and_notify(self) -> None:
         self._scheduled = False
         if self.stopped:
             return
@@ -160,7 +160,7 @@ class InMemoryReplica:
         leader = self._network.leader
         return leader if leader is not None and self._network.connected(self.name, leader) else None
 
-    def _leads(self) -> bool:
+    def _is_leader(self) -> bool:
         return not self.stopped and self._network.leader == self.name
 
     # ---- ReplicatedLog
@@ -177,15 +177,15 @@ class InMemoryReplica:
             self._term = network.term
         return ReplicaStatus(
             name=self.name,
-            role="leader" if self._leads() else "observer" if self.name in network.observers else "follower",
+            role="leader" if self._is_leader() else "observer" if self.name in network.observers else "follower",
             term=self._term,
             leader=leader,
             commit_index=last_index,
             applied_index=self._applied,
             last_index=last_index,
             quorum=Quorum(voters, reachable, missing == 0, missing),
-            ready=leader is not None and self._applied >= self._seen_at_start,
-            leader_ready=self._leads() and self._applied == len(network.log),
+            ready=leader is not None and self._applied >= self._log_length_at_start,
+            leader_ready=self._is_leader() and self._applied == len(network.log),
             observers=tuple(sorted(network.observers)),
         )
 
@@ -220,7 +220,7 @@ class InMemoryReplica:
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """See ReplicatedLog."""
-        if not self._leads() or self._network.term != term or len(command) > limits.MAX_COMMAND_BYTES:
+        if not self._is_leader() or self._network.term != term or len(command) > limits.MAX_COMMAND_BYTES:
             return False
         self._network.append(request_id, command)
         return True
@@ -242,10 +242,10 @@ class InMemoryReplica:
         try:
             async with asyncio.timeout(timeout):
                 await asyncio.sleep(0)
-                if self._leads() and self._network.term == term:
+                if self._is_leader() and self._network.term == term:
                     index = len(self._network.log)
-                    await self.waiters.until(lambda: self._applied >= index or not self._leads())
-                    if self._leads():
+                    await self.waiters.until(lambda: self._applied >= index or not self._is_leader())
+                    if self._is_leader():
                         return index
         except TimeoutError:
             pass
@@ -275,34 +275,34 @@ class InMemoryReplica:
         """See ReplicatedLog."""
         self._change_callbacks.append(callback)
 
-    def _check_leads(self) -> None:
-        if not self._leads():
+    def _require_leadership(self) -> None:
+        if not self._is_leader():
             leader = self._leader()
             leader_phrase = f"the leader is {leader}" if leader else "no leader is known"
             raise Conflict(f"{self.name} is not the leader; {leader_phrase}")
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
         """See ReplicatedLog."""
-        self._check_leads()
+        self._require_leadership()
         voters = self._network.voters
         if name not in voters and len(voters) >= limits.MAX_VOTERS:
             raise Refused(
                 f"{name} cannot vote: there are {len(voters)} voters, and at most {limits.MAX_VOTERS} are allowed"
             )
-        self._check_reaches(name, raft_address, timeout)
+        self._require_reachable(name, raft_address, timeout)
         self._network.observers.discard(name)
         voters.add(name)
         self._network.settle()
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
         """See ReplicatedLog."""
-        self._check_leads()
-        self._check_reaches(name, raft_address, timeout)
+        self._require_leadership()
+        self._require_reachable(name, raft_address, timeout)
         if name not in self._network.voters:
             self._network.observers.add(name)
         self._network.settle()
 
-    def _check_reaches(self, name: str, raft_address: str, timeout: float) -> None:
+    def _require_reachable(self, name: str, raft_address: str, timeout: float) -> None:
         if not self._network.connected(self.name, name):
             raise Refused(f"{name} was not added: it did not connect at {raft_address} within {timeout:g} s")
 
@@ -310,7 +310,7 @@ class InMemoryReplica:
         """See ReplicatedLog."""
         network = self._network
         if name in network.observers:
-            self._check_leads()
+            self._require_leadership()
             network.observers.discard(name)
             network.settle()
             return
@@ -319,10 +319,10 @@ class InMemoryReplica:
             raise NotFound(f"{name} is not a member; the members are {', '.join(members)}")
         if len(network.voters) == 1:
             raise Refused("the last voter cannot be removed")
-        if name == self.name and self._leads() and not await self.transfer_leadership(timeout=timeout):
+        if name == self.name and self._is_leader() and not await self.transfer_leadership(timeout=timeout):
             raise self._no_quorum(f"{name} was not removed: no other voter took over")
         if name != self.name:
-            self._check_leads()
+            self._require_leadership()
         remaining_voters = network.voters - {name}
         reachable_voters = [
             voter
@@ -339,7 +339,7 @@ class InMemoryReplica:
     def replication_lag(self) -> dict[str, int]:
         """See ReplicatedLog."""
         network = self._network
-        others = (network.voters | network.observers) - {self.name} if self._leads() else set()
+        others = (network.voters | network.observers) - {self.name} if self._is_leader() else set()
         replicas = {name: network.replicas.get(name) for name in sorted(others)}
         return {
             name: len(network.log) - (0 if replica is None else replica._applied) for name, replica in replicas.items()
@@ -351,8 +351,8 @@ class InMemoryReplica:
     async def transfer_leadership(self, *, timeout: float) -> bool:
         """See ReplicatedLog."""
         others = [name for name in self._network.reachable(self.name) if name != self.name]
-        if not self._leads() or not others:
+        if not self._is_leader() or not others:
             return False
         self._network.settle(leader=others[0])
         await asyncio.sleep(0)
-        return not self._leads()
+        return not self._is_leader()

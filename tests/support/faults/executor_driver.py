@@ -37,9 +37,9 @@ def undo_open_records(journal: UndoJournal, by: str = "reaper") -> dict[str, str
     Returns:
         The reason for each fault that is still active.
     """
-    undoer = Reverter(journal, by)
-    failures = undoer.undo(journal.open_records())
-    undoer.mark_done()
+    reverter = Reverter(journal, by)
+    failures = reverter.undo(journal.open_records())
+    reverter.mark_done()
     return failures
 
 

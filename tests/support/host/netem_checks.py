@@ -100,9 +100,9 @@ class NetemChecks:
             }
             for name in names:
                 await faults[name].inject()
-            await self._see(late=True, slow=True)
+            await self._assert_link(delayed=True, limited=True)
             await faults[names[0]].revert()
-            await self._see(late=names[1] == "network_delay", slow=names[1] == "network_bandwidth")
+            await self._assert_link(delayed=names[1] == "network_delay", limited=names[1] == "network_bandwidth")
             await faults[names[1]].revert()
             assert self.hosts.look() == before, names
 
@@ -111,17 +111,17 @@ class NetemChecks:
         before = self.hosts.look()
         fault = self.fault("network_delay", hosts=SERVER_IPV4, delayMs=50)
         await fault.inject()
-        await self._see(late=True, slow=False)
-        assert fault.reap()["touched"] > 0, "counted"
-        assert self.hosts.look() == before, "as before"
-        assert fault.reap()["touched"] == 0, "idempotent"
+        await self._assert_link(delayed=True, limited=False)
+        assert fault.reap()["touched"] > 0, "the reaper reports the delayed packets"
+        assert self.hosts.look() == before, "the reaper restores traffic control"
+        assert fault.reap()["touched"] == 0, "a second revert finds nothing to count"
         await fault.revert()
 
-    async def _see(self, *, late: bool, slow: bool) -> None:
-        """Assert whether round trips are delayed (`late`) and whether bandwidth is limited (`slow`)."""
+    async def _assert_link(self, *, delayed: bool, limited: bool) -> None:
+        """Assert whether round trips are delayed and whether bandwidth is limited."""
         round_trip_ms = statistics.median(await self.trips(SERVER_IPV4, 5))
         bytes_per_second = await asyncio.to_thread(self.hosts.measure, "push", host=SERVER_IPV4, port=PORT, seconds=1.5)
-        assert (round_trip_ms > 45) is late, f"{round_trip_ms} ms, expected late: {late}"
-        assert (bytes_per_second < RATE_KILOBYTES_PER_SECOND * 1150) is slow, (
-            f"{bytes_per_second} bytes/s, expected slow: {slow}"
+        assert (round_trip_ms > 45) is delayed, f"{round_trip_ms} ms, expected delayed: {delayed}"
+        assert (bytes_per_second < RATE_KILOBYTES_PER_SECOND * 1150) is limited, (
+            f"{bytes_per_second} bytes/s, expected limited: {limited}"
         )

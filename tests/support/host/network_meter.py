@@ -144,12 +144,12 @@ def datagrams(host: str, port: int, count: int, timeout: float = 0.5) -> dict[st
     return {"sent": sent, "back": received, "errors": sorted(set(errors))}
 
 
-def copies(host: str, port: int, count: int, patience: float = 0.7) -> dict[str, int]:
+def copies(host: str, port: int, count: int, timeout: float = 0.7) -> dict[str, int]:
     """Send numbered datagrams, and count the echoes (including duplicates) and those that were overtaken."""
     with socket.socket(address_family(host), socket.SOCK_DGRAM) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 22)
         sock.connect((host, port))
-        sock.settimeout(patience)
+        sock.settimeout(timeout)
         for number in range(count):
             sock.send(b"%d" % number)
             time.sleep(0.002)

@@ -24,7 +24,7 @@ class Browser:
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self._socket = socket
-        self._last = 0
+        self._last_command_id = 0
         self._session = ""
         self.complaints: list[Any] = []
         """Content Security Policy violations, script errors, and errors and warnings on the page's console."""
@@ -46,14 +46,14 @@ class Browser:
 
     async def call(self, method: str, **parameters: Any) -> Any:
         """Send a DevTools command and return its result."""
-        self._last += 1
+        self._last_command_id += 1
         session = {"sessionId": self._session} if self._session else {}
-        await self._socket.send_json({"id": self._last, "method": method, "params": parameters, **session})
+        await self._socket.send_json({"id": self._last_command_id, "method": method, "params": parameters, **session})
         async with asyncio.timeout(60):
             while True:
                 message = await self._socket.receive_json()
                 self._record_errors(message)
-                if message.get("id") == self._last:
+                if message.get("id") == self._last_command_id:
                     assert "error" not in message, message
                     return message["result"]
 
@@ -114,9 +114,9 @@ class Browser:
         size = {"width": pixels, "height": height, "deviceScaleFactor": 1, "mobile": False}
         await self.call("Emulation.setDeviceMetricsOverride", **size)
 
-    async def dark(self, wanted: bool) -> None:
+    async def dark(self, enabled: bool) -> None:
         """Set whether the user prefers a dark color scheme."""
-        feature = {"name": "prefers-color-scheme", "value": "dark" if wanted else "light"}
+        feature = {"name": "prefers-color-scheme", "value": "dark" if enabled else "light"}
         await self.call("Emulation.setEmulatedMedia", features=[feature])
 
     async def picture(self) -> bytes:
@@ -137,7 +137,7 @@ async def chromium(folder: Path, *more: str) -> AsyncIterator[Browser]:
         assert process.stderr is not None
         async with asyncio.timeout(90):
             while b"listening on" not in (line := await process.stderr.readline()):
-                assert line, "it ended"
+                assert line, "Chromium exited before it opened its debugging port"
         async with (
             http_session() as session,
             session.ws_connect(line.split()[-1].decode(), max_msg_size=0) as socket,

@@ -85,7 +85,7 @@ def call_api(port: int, method: str, path: str, body: Any = None, timeout: float
 
 
 def run_raftchaos(*words: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a `run_raftchaos` command with `given` as its standard input."""
+    """Run a `raftchaos` command with `given` as its standard input."""
     command = [sys.executable, "-m", "raftchaos.cli.main", *words]
     return subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
 
@@ -154,7 +154,7 @@ class PeerProcess:
         return call_api(self.api, "DELETE", path, timeout=timeout)
 
     def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a `run_raftchaos` command against this peer."""
+        """Run a `raftchaos` command against this peer."""
         return run_raftchaos(*words, "--peer", f"127.0.0.1:{self.api}")
 
     def status(self) -> dict[str, Any]:

@@ -16,14 +16,14 @@ SLACK_SECONDS = 0.5  # The delay that a busy machine may add to a measurement.
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def inject(world: ProxyProcessDriver, kind: str, proxy: str = "echo", **parameters: object) -> str:
+async def inject(driver: ProxyProcessDriver, kind: str, proxy: str = "echo", **parameters: object) -> str:
     """Inject a fault with its default parameters filled in, as a peer does."""
-    return await world.inject(kind, proxy, **complete_parameters(kind, parameters))
+    return await driver.inject(kind, proxy, **complete_parameters(kind, parameters))
 
 
-async def echo_seconds(world: ProxyProcessDriver, data: bytes = b"\x00ping") -> float:
+async def echo_seconds(driver: ProxyProcessDriver, data: bytes = b"\x00ping") -> float:
     """Return the duration in seconds of one round trip on a new connection."""
-    reader, writer = await world.connect("echo")
+    reader, writer = await driver.connect("echo")
     started_at = time.monotonic()
     writer.write(data)
     assert await reader.readexactly(len(data)) == data

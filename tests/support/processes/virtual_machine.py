@@ -43,8 +43,8 @@ class Guest(ABC):
         """Create a machine whose kernel log is written to `folder`."""
         self.folder = folder
         self._changed = threading.Condition()
-        self._said: list[GuestMessage] = []
-        self._rest: list[str] = []
+        self._messages: list[GuestMessage] = []
+        self._other_output: list[str] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._reader = threading.Thread(target=self._read, daemon=True)
 
@@ -70,14 +70,14 @@ class Guest(ABC):
         """The file with the error output of the kernel, or of the program that runs it."""
         return self.folder / "kernel.log"
 
-    def said(self, **wanted: Any) -> list[GuestMessage]:
+    def said(self, **fields: Any) -> list[GuestMessage]:
         """Return the messages received so far that have the given fields. `...` matches any value."""
-        return [message for message in list(self._said) if _has_fields(message.what, wanted)]
+        return [message for message in list(self._messages) if _has_fields(message.what, fields)]
 
-    def wait(self, seconds: float, **wanted: Any) -> GuestMessage:
+    def wait(self, seconds: float, **fields: Any) -> GuestMessage:
         """Wait for a message with the given fields, and return the first match."""
-        self.until(lambda: bool(self.said(**wanted)), seconds, str(wanted))
-        return self.said(**wanted)[0]
+        self.until(lambda: bool(self.said(**fields)), seconds, str(fields))
+        return self.said(**fields)[0]
 
     def until(self, condition: Callable[[], bool], seconds: float, what: str) -> None:
         """Wait until the guest's messages make `condition` true. Fail the test on a timeout or a guest failure."""
@@ -97,8 +97,8 @@ class Guest(ABC):
         self._reader.join(10)
 
     def __str__(self) -> str:
-        messages = [str(message.what) for message in self._said[-40:]]
-        return "\n".join([*messages, *self._rest[-100:], self.log.read_text(errors="replace")[-1000:]])
+        messages = [str(message.what) for message in self._messages[-40:]]
+        return "\n".join([*messages, *self._other_output[-100:], self.log.read_text(errors="replace")[-1000:]])
 
     def _failed(self) -> bool:
         return not self._reader.is_alive() or bool(self.said(failed=...))
@@ -111,15 +111,15 @@ class Guest(ABC):
                 with self._changed:
                     # A power cut may truncate the last line.
                     if line.startswith(_MESSAGE_PREFIX) and line.endswith(b"\n"):
-                        self._said.append(
+                        self._messages.append(
                             GuestMessage(time.monotonic(), json.loads(line.removeprefix(_MESSAGE_PREFIX)))
                         )
                     else:
-                        self._rest.append(line.decode(errors="replace").rstrip())
+                        self._other_output.append(line.decode(errors="replace").rstrip())
                     self._changed.notify_all()
         with self._changed:
             self._changed.notify_all()
 
 
-def _has_fields(what: dict[str, Any], wanted: dict[str, Any]) -> bool:
-    return all(name in what and value in (..., what[name]) for name, value in wanted.items())
+def _has_fields(what: dict[str, Any], fields: dict[str, Any]) -> bool:
+    return all(name in what and value in (..., what[name]) for name, value in fields.items())

@@ -56,10 +56,8 @@ class GrpcDriver:
         if table is not None:
             self.client.local_settings = Settings(client=True, initial_values={SettingCodes.HEADER_TABLE_SIZE: table})
         self.places = list(places)
-        self.got: tuple[dict[int, ReceivedCall], dict[int, ReceivedCall]] = (
-            {},
-            {},
-        )  # The client's calls, then the server's.
+        # The calls that the client and the server have received, in this order.
+        self.got: tuple[dict[int, ReceivedCall], dict[int, ReceivedCall]] = ({}, {})
         self.read = [0, 0]
         self.client.initiate_connection()
         self.service.initiate_connection()

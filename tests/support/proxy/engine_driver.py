@@ -112,15 +112,17 @@ class EngineDriver:
         self.reminder = at, wake
 
     def abort(self) -> None:
-        raise AssertionError("a connection could not be followed")
+        raise AssertionError("the fast path aborted the connection")
 
     def data(self, direction: int, data: bytes) -> None:
         """Process received data as `SocketEndpoint.data_received` and `ProxyConnection.on_data` do."""
         if (self.passing.try_response if direction else self.passing.try_request)(data, self.now):
             self.sent[direction] += data
             return
-        shaping = self.passing.delay_path
-        if not self._engine.is_passive and (shaping.try_response if direction else shaping.try_request)(data, self.now):
+        delay_path = self.passing.delay_path
+        if not self._engine.is_passive and (delay_path.try_response if direction else delay_path.try_request)(
+            data, self.now
+        ):
             return
         self.follow(direction, data)
 
@@ -169,7 +171,7 @@ class EngineDriver:
         while self.over is None:
             wake_at = NEVER if self.wake_at is None else self.wake_at
             if self.reminder is not None and self.reminder[0] <= min(wake_at, end):
-                (at, wake) = self.reminder
+                at, wake = self.reminder
                 self.reminder = None
                 self.now = max(self.now, at)
                 wake(self.now)

@@ -34,9 +34,9 @@ def explore(proxy: str, *candidates: Candidate, upstream: str = "127.0.0.1:2", *
     return fault
 
 
-def exchange(fault: Explore, dealt: Assignment | None, now: float) -> TrialReport:
+def exchange(fault: Explore, new_assignment: Assignment | None, now: float) -> TrialReport:
     """Give the fault an assignment that the main process has just sent, and return its trial report."""
-    return fault.exchange(dealt, now, now)
+    return fault.exchange(new_assignment, now, now)
 
 
 def connection(fault: Explore) -> EngineDriver:

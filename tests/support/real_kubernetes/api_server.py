@@ -148,7 +148,7 @@ class KubernetesApi:
             *(f"--kubeconfig={admin}", f"--authentication-kubeconfig={admin}", f"--authorization-kubeconfig={admin}"),
             "--disable-admission-plugins=ValidatingAdmissionPolicy,MutatingAdmissionPolicy",
         )
-        self._pass_on()
+        self._configure_aggregation()
         for document in render_manifests("production"):
             if document["kind"] == "MutatingWebhookConfiguration":  # The operator does not run in a pod here.
                 document["webhooks"][0]["clientConfig"] = {"url": f"https://127.0.0.1:{self.webhook}/admission"}
@@ -225,7 +225,7 @@ class KubernetesApi:
         """Return the permissions that the operator has exercised successfully."""
         return used_permissions(self._root / "audit.log", {_OPERATOR_USER})
 
-    def _pass_on(self) -> None:
+    def _configure_aggregation(self) -> None:
         """Configure the core server to forward CRDs and the raftchaos.io group to the newer server."""
         service_spec = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": self._crds}]}
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "crd", "namespace": "kube-system"}}

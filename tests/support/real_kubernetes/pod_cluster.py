@@ -112,10 +112,10 @@ class PodCluster:
                 self._home / "img" / f"{image_name}.tar",
                 config,
             )
-        self._script("up")
+        self._run_cluster_script("up")
         # By default, all pods together would get only as much CPU as a single process of another test.
         self.run("bash", "-c", f"echo {_CPU_SHARES} > /sys/fs/cgroup/cpu/hkube/cpu.shares")
-        self._know_names()
+        self._write_hosts_file()
         self.run("./hybrid.sh", str(self._work), "raftchaos.io", folder=self._home)
 
     @property
@@ -125,7 +125,7 @@ class PodCluster:
 
     def end(self) -> None:
         """Stop all processes of the cluster."""
-        self._script("down", check=False)  # The script cannot remove every empty directory.
+        self._run_cluster_script("down", check=False)  # The script cannot remove every empty directory.
         shutil.rmtree(self._home)
 
     def run(self, *words: str, given: str = "", folder: Path | None = None) -> str:
@@ -157,7 +157,7 @@ class PodCluster:
         """The audit log of the API server."""
         return self._work / "audit.log"
 
-    def _know_names(self) -> None:
+    def _write_hosts_file(self) -> None:
         """Add the voters and the operator to the node's /etc/hosts, in place of DNS."""
         addresses = {**_VOTER_ADDRESSES, "raftchaos-operator.raftchaos.svc": _OPERATOR_ADDRESS}
         host_lines = "".join(f"{address} {name}\n" for name, address in addresses.items())
@@ -180,11 +180,11 @@ class PodCluster:
     def install(self) -> None:
         """Install the `production` overlay by following docs/kubernetes.md, and wait until all pods are ready."""
         for number in range(VOTER_COUNT):
-            self._volume(number)
-        self._overlay()
+            self._create_volume(number)
+        self._write_overlay()
         self._documents.write_text(yaml.safe_dump_all(render_manifests(self.root / "overlay")))
         for _ in range(2):  # Running the commands a second time must be harmless.
-            self._follow("Install")
+            self._follow_guide("Install")
         self.wait_ready()
 
     def wait_ready(self) -> None:
@@ -199,9 +199,9 @@ class PodCluster:
         A separate server serves the raftchaos.io group here, and the deletion of a namespace waits for every API server
         that does not respond.
         """
-        self._follow("Remove it")
+        self._follow_guide("Remove it")
 
-    def _follow(self, section: str) -> None:
+    def _follow_guide(self, section: str) -> None:
         """Run the commands in a section of the guide, adapted to this cluster."""
         text = GUIDE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
         commands = "\n".join(line.strip() for line in text.splitlines() if line.startswith("    "))
@@ -211,7 +211,7 @@ class PodCluster:
         commands = commands.replace("-k deploy/kubernetes/production", f"--wait=false -f {self._documents}")
         self.run("bash", "-e", given=commands)
 
-    def _volume(self, number: int) -> None:
+    def _create_volume(self, number: int) -> None:
         """Create a persistent volume owned by the peers' user, because this cluster has no provisioner."""
         folder = self.root / f"volume-{number}"
         folder.mkdir()
@@ -220,7 +220,7 @@ class PodCluster:
         document = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": folder.name}, "spec": spec}
         self.kubectl("apply", "-f", "-", given=json.dumps(document))
 
-    def _overlay(self) -> None:
+    def _write_overlay(self) -> None:
         """Write an overlay that adds this machine's mounts to `production`."""
         folder = self.root / "overlay"
         folder.mkdir()
@@ -256,7 +256,7 @@ class PodCluster:
         }
         (folder / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
 
-    def _script(self, word: str, *, check: bool = True) -> None:
+    def _run_cluster_script(self, word: str, *, check: bool = True) -> None:
         subprocess.run([self._home / "cluster.sh", self._work, word], check=check, timeout=300, capture_output=True)
 
 

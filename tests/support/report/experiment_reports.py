@@ -66,7 +66,7 @@ def passed_report_with(probe: ResolvedProbe) -> TaskReport:
 @cache
 def failed_report(name: str = "checkout-bears-failing-payments") -> TaskReport:
     """Return a report of a task that was aborted by errors in its second step. One node is unreachable."""
-    return _report(name, broke=True)
+    return _report(name, breached=True)
 
 
 def report_with_assertions(**held: bool | None) -> TaskReport:
@@ -78,7 +78,7 @@ def report_with_assertions(**held: bool | None) -> TaskReport:
     metric = 'error_ratio{endpoint="GET /cart"}'
     at = START_MS / 1000
     anomaly = Anomaly("id", AnomalyType.HIGH_ERROR_RATE, metric, at, at, 0.5, expected=False, nodes=("node-2",))
-    return replace(_report("asserted", judged=Evaluation(assertions=outcomes)), anomalies=(anomaly,))
+    return replace(_report("asserted", evaluation=Evaluation(assertions=outcomes)), anomalies=(anomaly,))
 
 
 def observed_report() -> TaskReport:
@@ -89,7 +89,7 @@ def observed_report() -> TaskReport:
 def inconclusive_report() -> TaskReport:
     """Return a report in which the service's health is unknown because a probe could not run."""
     return _report(
-        "no-answer", judged=Evaluation(inconclusive_reason=ProbeCouldNotRun("checkout answers", "node-3", 1))
+        "no-answer", evaluation=Evaluation(inconclusive_reason=ProbeCouldNotRun("checkout answers", "node-3", 1))
     )
 
 
@@ -105,7 +105,7 @@ def unhealthy_baseline_report() -> TaskReport:
     explanation = Explanation.of(ReasonCategory.UNHEALTHY_BASELINE, errors)
     aborted_task = replace(task("not-well"), started_ms=0, final_status=TaskStatus.ABORTED, explanation=explanation)
     ended_ms, summary = _finish_task(aborted_task, 30, Evaluation())
-    local_record = _node_record("node-1", TaskWithRuns(aborted_task, ()), ended_ms, broke=False)
+    local_record = _node_record("node-1", TaskWithRuns(aborted_task, ()), ended_ms, breached=False)
     return merge_report("node-1", local_record, FanoutResult({}, {}), summary, ended_ms)
 
 
@@ -159,27 +159,27 @@ def _finish_task(
 def _report(
     name: str,
     *,
-    broke: bool = False,
+    breached: bool = False,
     probes: tuple[ResolvedProbe, ...] = STEADY_STATE,
     # The default is immutable, so it can be shared.
-    judged: Evaluation = Evaluation(recovered_ms=1400, client_summary=ClientRequestCount(6000, 0)),  # noqa: B008
+    evaluation: Evaluation = Evaluation(recovered_ms=1400, client_summary=ClientRequestCount(6000, 0)),  # noqa: B008
 ) -> TaskReport:
     finished_task = task(name, probes)
-    last_step_seconds = 12 if broke else 30
-    if broke:
+    last_step_seconds = 12 if breached else 30
+    if breached:
         errors = TooManyErrors(FailedRequests("few requests fail", 1200, 144), 0.01)
         finished_task = replace(
             finished_task,
             final_status=TaskStatus.ABORTED,
             explanation=Explanation.of(ReasonCategory.STEADY_STATE, errors),
         )
-        judged = replace(
-            judged, client_summary=ClientRequestCount(4200, 126), breach=BreachLocation(1, START_MS + 34_700, 700)
+        evaluation = replace(
+            evaluation, client_summary=ClientRequestCount(4200, 126), breach=BreachLocation(1, START_MS + 34_700, 700)
         )
-    ended_ms, summary = _finish_task(finished_task, last_step_seconds, judged)
+    ended_ms, summary = _finish_task(finished_task, last_step_seconds, evaluation)
     record_request = TaskWithRuns(finished_task, _runs(finished_task, last_step_seconds))
-    records = {node: _node_record(node, record_request, ended_ms, broke) for node in ("node-1", "node-2", "node-3")}
-    unreachable = {"node-2": "it did not answer within 8 s"} if broke else {}
+    records = {node: _node_record(node, record_request, ended_ms, breached) for node in ("node-1", "node-2", "node-3")}
+    unreachable = {"node-2": "it did not answer within 8 s"} if breached else {}
     answers = {
         node: pack(node_record) for node, node_record in records.items() if node != "node-1" and node not in unreachable
     }
@@ -208,10 +208,10 @@ def _run(task: str, step: int, node: str, last_step_seconds: int) -> Run:
     )
 
 
-def _node_record(node: str, record_request: TaskWithRuns, ended_ms: int, broke: bool) -> TaskRecord:
+def _node_record(node: str, record_request: TaskWithRuns, ended_ms: int, breached: bool) -> TaskRecord:
     rng = random.Random(node)
     seconds = range(START_MS - 60_000, ended_ms, 1000)
-    traffic = [_traffic_second(rng, at, broke) for at in seconds if node != "node-3"]
+    traffic = [_traffic_second(rng, at, breached) for at in seconds if node != "node-3"]
     samples = [
         TaskSample(
             record_request.task.id,
@@ -223,15 +223,15 @@ def _node_record(node: str, record_request: TaskWithRuns, ended_ms: int, broke: 
     ]
     if node == "node-3" and record_request.task.orchestration.steady_state:
         samples += [
-            TaskSample(record_request.task.id, ProbeSource(1), sample) for sample in _probe_samples(seconds, broke)
+            TaskSample(record_request.task.id, ProbeSource(1), sample) for sample in _probe_samples(seconds, breached)
         ]
     return build_record(node, "0.2.0", record_request, ended_ms, samples, traffic)
 
 
-def _traffic_second(rng: random.Random, at_ms: int, broke: bool) -> TrafficSecond:
+def _traffic_second(rng: random.Random, at_ms: int, breached: bool) -> TrafficSecond:
     elapsed_seconds = (at_ms - START_MS) / 1000
     slow = 0 <= elapsed_seconds < 30
-    failing = broke and 30 <= elapsed_seconds < 42
+    failing = breached and 30 <= elapsed_seconds < 42
     latencies = LogHistogram()
     requests = round(rng.gauss(50, 4))
     failed = sum(rng.random() < 0.12 for _ in range(requests)) if failing else 0
@@ -240,12 +240,12 @@ def _traffic_second(rng: random.Random, at_ms: int, broke: bool) -> TrafficSecon
     return TrafficSecond(at_ms, requests, failed, msgspec.msgpack.encode(latencies.pack()))
 
 
-def _probe_samples(seconds: Iterable[int], broke: bool) -> Iterable[ProbeSample]:
+def _probe_samples(seconds: Iterable[int], breached: bool) -> Iterable[ProbeSample]:
     for at_ms in seconds:
         elapsed_seconds = (at_ms - START_MS) / 1000
         if elapsed_seconds < -4:
             continue
-        if broke and elapsed_seconds in (35, 36):
+        if breached and elapsed_seconds in (35, 36):
             yield ProbeSample(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
         elif elapsed_seconds == 50:
             yield ProbeSample(at_ms, ((0, 0),), RESOLVER_DOWN)

@@ -31,12 +31,12 @@ class NotificationReceiver:
         self.answer = answer
         self.got: list[tuple[dict[str, str], bytes]] = []
         self._tls = tls
-        self._came = asyncio.Condition()
+        self._arrival = asyncio.Condition()
         self.url = ""
 
     async def __aenter__(self) -> Self:
         app = web.Application()
-        app.router.add_route("*", "/{path:.*}", self._take)
+        app.router.add_route("*", "/{path:.*}", self._handle)
         self._runner = web.AppRunner(app, shutdown_timeout=0.1)
         await self._runner.setup()
         site = web.TCPSite(self._runner, "127.0.0.1", 0, ssl_context=self._tls)
@@ -48,17 +48,17 @@ class NotificationReceiver:
     async def __aexit__(self, *_: object) -> None:
         await self._runner.cleanup()
 
-    async def _take(self, request: web.Request) -> web.StreamResponse:
+    async def _handle(self, request: web.Request) -> web.StreamResponse:
         data = await request.read()
-        async with self._came:
+        async with self._arrival:
             self.got.append((dict(request.headers), data))
-            self._came.notify_all()
+            self._arrival.notify_all()
         return await self.answer(json.loads(data))
 
     async def wait(self, condition: Callable[[list[str]], bool]) -> None:
         """Wait until the condition holds for the IDs received so far, in order of arrival."""
-        async with asyncio.timeout(20), self._came:
-            await self._came.wait_for(lambda: condition(self.ids))
+        async with asyncio.timeout(20), self._arrival:
+            await self._arrival.wait_for(lambda: condition(self.ids))
 
     @property
     def ids(self) -> list[str]:

@@ -47,18 +47,24 @@ def founder(folder: Path, name: str = "a", clock: FakeWallClock | None = None) -
     return identity
 
 
-def certify(signer: PeerIdentity, whom: PeerIdentity, name: str = "", directory: str = "", request: str = "") -> str:
-    """Sign a certificate request with the CA key of `signer`. The default request is that of `whom`."""
+def certify(
+    signer: PeerIdentity, applicant: PeerIdentity, name: str = "", directory: str = "", request: str = ""
+) -> str:
+    """Sign a certificate request with the CA key of `signer`. The default request is that of `applicant`."""
     authority = signer.signer()
     assert authority is not None
     return signer.sign(
-        authority, request or whom.certificate_request(), name or whom.name, directory or whom.directory_id, []
+        authority,
+        request or applicant.certificate_request(),
+        name or applicant.name,
+        directory or applicant.directory_id,
+        [],
     )
 
 
-def join_cluster(signer: PeerIdentity, whom: PeerIdentity) -> None:
-    """Make `whom` join the cluster of `signer`."""
-    whom.accept_join(CLUSTER, certify(signer, whom), authorities_of(signer))
+def join_cluster(signer: PeerIdentity, applicant: PeerIdentity) -> None:
+    """Make `applicant` join the cluster of `signer`."""
+    applicant.accept_join(CLUSTER, certify(signer, applicant), authorities_of(signer))
 
 
 def authorities_of(signer: PeerIdentity) -> str:
