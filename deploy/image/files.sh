@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# files.sh FOLDER [WHEEL]: all files of the container image, in a new folder. Needs Debian 12 and root; `docker build` runs it, too.
+# Usage: files.sh FOLDER [WHEEL]
+# Creates the container image's root file system in a new folder. Needs Debian 12 and root. The Dockerfile also runs it.
 set -euo pipefail
 root=$(realpath -m "$1") checkout=$(realpath "$(dirname "$0")/../..")
 wheel=$(realpath "${2:-$checkout}")
 
-# nftables and iproute2 are for faults of the network; busybox is the shell, and what `kubectl exec` and `cp` need.
+# Network faults need nftables and iproute2. busybox provides the shell and the tools for `kubectl exec` and `kubectl cp`.
 packages=(python3 libstdc++6 ca-certificates tzdata nftables iproute2 busybox-static)
-# what only the installation of packages uses
+# These dependencies are needed only to install packages, so the image omits them.
 unused='^(coreutils|debconf|debianutils|dpkg|libdb5.3|openssl|perl.*|readline-common|tar)$'
 
 mkdir -p "$root"/{etc/ssl/certs,home,proc,run,sys,dev,usr/{bin,sbin,lib,lib64},var/lib/dpkg/status.d}
@@ -23,7 +24,7 @@ apt-get --simulate --no-install-recommends -o Dir::State::status="$work/nothing-
 for package in *.deb; do
   dpkg-deb --fsys-tarfile "$package" | tar --extract --directory "$root" --keep-directory-symlink \
     --exclude='./usr/share/doc/*' --exclude='./usr/share/man/*' --exclude='./usr/share/locale/*'
-  dpkg-deb --field "$package" > "$root/var/lib/dpkg/status.d/${package%%_*}" # for scanners of vulnerabilities
+  dpkg-deb --field "$package" > "$root/var/lib/dpkg/status.d/${package%%_*}" # Vulnerability scanners read this.
 done
 cp /etc/os-release "$root/etc/"
 for name in cat chmod cp env grep head id kill ls mkdir mv ps rm sed sh sleep tail tar tr; do ln -s busybox "$root/usr/bin/$name"; done
@@ -36,6 +37,6 @@ install -d -o 65532 -g 65532 "$root/home/raftchaos"
 "${PYTHON:-python3}" -m pip --python /usr/bin/python3 install --quiet --no-warn-script-location --root-user-action ignore \
   --root "$root" --ignore-installed --no-compile --no-cache-dir \
   --constraint "$checkout/requirements.lock" "$wheel"
-find "$root/usr/local/lib" -type d -name tests -prune -exec rm -r {} + # of numpy and its like: a sixth of all
-# Nobody may write bytecode there later. Its source has no time: the image is the same whenever it is made.
+find "$root/usr/local/lib" -type d -name tests -prune -exec rm -r {} + # The tests of numpy and others are a sixth of the total.
+# Compile now, because these folders are not writable at run time. Hash-based bytecode keeps the image reproducible.
 /usr/bin/python3 -m compileall -q --invalidation-mode unchecked-hash -s "$root" -p / "$root/usr/lib/python3.11" "$root/usr/local/lib"
