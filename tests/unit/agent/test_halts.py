@@ -30,7 +30,8 @@ async def cluster(tmp_path: Path) -> AsyncIterator[AgentCluster]:
 
 
 async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: AgentCluster) -> None:
-    first, second = await cluster.add("a"), await cluster.add("b")
+    first = await cluster.add("a")
+    second = await cluster.add("b")
     run = await cluster.task()
     await until(status_is(first, run, RunStatus.ACTIVE))
     await until(lambda: second.proxy.faults)
@@ -48,7 +49,8 @@ async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: AgentCluste
 async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_message_is_ignored(
     cluster: AgentCluster,
 ) -> None:
-    first, second = await cluster.add("a"), await cluster.add("b")
+    first = await cluster.add("a")
+    second = await cluster.add("b")
     answer = await first.halts.halt("because")
     await until(lambda: second.halts.halted)
     await cluster.say(Resume([answer.id]))
@@ -147,7 +149,8 @@ async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: AgentCluster) ->
 async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
     cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, second = await cluster.add("a"), await cluster.add("b")
+    first = await cluster.add("a")
+    second = await cluster.add("b")
     go_on = threading.Event()
 
     def write(path: Path, file_format: Format, value: object) -> None:

@@ -93,8 +93,10 @@ def test_without_tasks_it_rests_and_fails_a_silent_node_no_later(monkeypatch: py
     monkeypatch.undo()
 
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer], plans: dict[str, Plan]) -> None:
-        loop, asked = asyncio.get_running_loop(), plans["a"].asked
-        began, before = loop.time(), len(asked)
+        loop = asyncio.get_running_loop()
+        asked = plans["a"].asked
+        began = loop.time()
+        before = len(asked)
         await asyncio.sleep(3.5)
         assert len(asked) - before <= 5
         await asyncio.sleep(began + limits.NODE_FAILURE_TIMEOUT + 1.5 * limits.LEADER_TICK_INTERVAL - loop.time())

@@ -198,7 +198,8 @@ def test_an_unregistered_peer_does_not_ping() -> None:
 def test_an_answer_to_an_earlier_start_renews_nothing() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         keeper = peers["c"].keeper
-        end, seq = keeper.lease.end, keeper.lease.ping(peers["c"].clock.boot() + 5)
+        end = keeper.lease.end
+        seq = keeper.lease.ping(peers["c"].clock.boot() + 5)
         pong = {"type": "Pong", "seq": seq, "commit": 0, "incarnation": 2, "wallMs": 0}
         peers["c"].log._deliver("a", pong)
         assert keeper.lease.end == end

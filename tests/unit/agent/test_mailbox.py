@@ -33,7 +33,8 @@ GOOD: dict[str, Any] = {"type": "Note", "count": 3, "names": ("a", "b"), "packed
 @pytest.fixture
 def box() -> tuple[MessageBus, Any, list[tuple[str, Note]]]:
     log: Any = Log()
-    mailbox, taken = MessageBus(log), []
+    mailbox = MessageBus(log)
+    taken = []
     mailbox.register(Note, lambda sender, note: taken.append((sender, note)))
     return mailbox, log, taken
 

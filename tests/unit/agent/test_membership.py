@@ -100,7 +100,8 @@ def test_a_removal_whose_answer_is_lost_with_its_leader_has_succeeded() -> None:
     async def scenario(members: Members) -> None:
         leader = members.cluster.logs["a"]
         # type: ignore[method-assign]
-        said, leader.send = leader.send, lambda peer, message: message["type"] == MembershipResponse.__name__
+        said = leader.send
+        leader.send = lambda peer, message: message["type"] == MembershipResponse.__name__
         removing = asyncio.create_task(members.of["b"].remove("c"))
         await until(lambda: members.voters == ["a", "b"])
         leader.send = said  # type: ignore[method-assign]
@@ -162,7 +163,8 @@ def test_nobody_joins_in_the_place_of_a_voter_that_is_half_removed() -> None:
             raise Refused("not now")
 
         leader = members.cluster.logs["a"]
-        remove, leader.remove_member = leader.remove_member, failing  # type: ignore[method-assign]
+        remove = leader.remove_member
+        leader.remove_member = failing  # type: ignore[method-assign]
         with pytest.raises(OutcomeUnknown, match="not now"):
             await members.of["b"].remove("c")
         with pytest.raises(Refused, match="still a member"):

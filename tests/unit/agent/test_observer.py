@@ -147,7 +147,8 @@ def test_what_is_lost_on_the_way_is_sent_again_before_what_came_later() -> None:
     async def scenario(watching: Watching) -> None:
         await watching.submit(probe(source_nodes=SourcePolicy.TARGETS))
         log = watching.peers["b"].log
-        send, log.send = log.send, lambda peer, message: True  # type: ignore[method-assign]
+        send = log.send
+        log.send = lambda peer, message: True  # type: ignore[method-assign]
         watching.observer.on_probe_result("t/0", STATUS_503, 1.0)
         await asyncio.sleep(0.1)
         log.send = send  # type: ignore[method-assign]

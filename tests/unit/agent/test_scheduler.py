@@ -39,7 +39,8 @@ class Looked:
 
 def play(scenario: Callable[[LeaseCluster, dict[str, LeasePeer], Looked], Awaitable[None]]) -> None:
     async def main() -> None:
-        cluster, looked = LeaseCluster("a", "b", "c"), Looked()
+        cluster = LeaseCluster("a", "b", "c")
+        looked = Looked()
         peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         schedulers = [
             Scheduler(peer.this, acting=lambda peer=peer: peer.leader.acting, resolve_pods=looked)  # type: ignore[misc]

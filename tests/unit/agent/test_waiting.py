@@ -15,7 +15,8 @@ from tests.support.core_tasks import plan_first_run, start_run
 
 
 def test_a_run_that_has_to_wait_is_asked_for_now_and_then_until_it_may_start() -> None:
-    world, clock = StateMachineDriver(3), ShiftedClock()
+    world = StateMachineDriver(3)
+    clock = ShiftedClock()
     waiting = StartThrottle(clock)
     limited = plan_first_run(world, "sequential", "limited", limits=SafetyLimits(max_nodes=1))
     other = plan_first_run(world, "leaderAssigned", "other", targets=TargetRule(names=("n2",)))

@@ -82,7 +82,8 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
 async def test_it_stands_back_only_while_nobody_waits_for_an_answer(analyst: AnalystProcess) -> None:
     """On a busy machine it would else get too little to answer in time, though that is when it is asked."""
     await analyst.query("metrics", timeout=60.0)
-    pid, own = analyst.pid, os.nice(0)
+    pid = analyst.pid
+    own = os.nice(0)
     assert pid is not None
 
     def niceness() -> tuple[int, int]:
@@ -189,7 +190,8 @@ async def test_an_analyst_that_is_new_hears_which_faults_are_on(
     """And what main could not hand on is counted as not recorded."""
     monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "node-1", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
+    analyst = AnalystProcess(tmp_path, "node-1", clock)
+    proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
     proxy.dropped_buckets = 3
     health = NodeHealth("node-1", tmp_path, clock=clock, analyst=analyst, reverting=list)
     recorder = AnalyticsFeed(analyst, health, proxy, "node-1")
@@ -203,7 +205,8 @@ async def test_an_analyst_that_is_new_hears_which_faults_are_on(
     running = asyncio.create_task(recorder.run())
     try:
         for pid, dropped in ((7, 0), (8, 0), (8, 1)):  # of one that is started, of its successor, of what that missed
-            analyst.pid, analyst.dropped = pid, dropped
+            analyst.pid = pid
+            analyst.dropped = dropped
             async with asyncio.timeout(10):
                 await analyst._has_messages.wait()
             assert faults_told(analyst) == [FaultUpdate((one,), complete=True)]

@@ -29,7 +29,8 @@ def daily(days: int, seed: int = 1) -> np.ndarray:
 
 @pytest.mark.parametrize("change", ["spike", "shift"])
 def test_a_spike_and_a_lasting_shift_are_found(change: str) -> None:
-    values, at = daily(4), 3 * 288
+    values = daily(4)
+    at = 3 * 288
     values[at : at + 1 if change == "spike" else None] += 60
     alarms = [row for row, score in enumerate(scores(values.tolist())) if score >= ALARM_SCORE]
     assert any(at <= row < at + 12 for row in alarms), alarms
@@ -77,7 +78,8 @@ def test_the_scores_of_a_beginning_are_the_beginning_of_the_scores(pattern: list
 
 def test_memory_is_bounded() -> None:
     recipe = DetectorConfig(history_size=200)
-    short, long = Detector(recipe), Detector(recipe)
+    short = Detector(recipe)
+    long = Detector(recipe)
     rng = np.random.default_rng(5)
     for row, value in enumerate(rng.normal(size=3000)):
         if row < 1500:

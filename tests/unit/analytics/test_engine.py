@@ -149,7 +149,8 @@ def test_an_impact_is_not_told_against_the_time_of_another_fault(told: str) -> N
         slow = 350.0 if 900 <= second < 930 else 5000.0 if 600 <= second < 800 else 50.0
         analytics.record_events(START + second + np.arange(4) / 4, "request", latency_ms=slow)
     engine = AdvancedAnalyticsEngine(analytics)
-    outage, own = (START + 600.0, START + 800.0), (START + 900.0, START + 930.0)
+    outage = (START + 600.0, START + 800.0)
+    own = (START + 900.0, START + 930.0)
     if told == "by the recording":
         engine.register_faults([KnownFault("a", *outage), KnownFault("b", *own)])
     (effect,) = engine.impact(*own, ["latency_p95"], [outage, own])
@@ -178,7 +179,8 @@ def test_the_latest_components_leave_out_a_metric_whose_readings_have_stopped() 
 
 
 def test_a_forecast_does_not_expect_the_fault_of_before() -> None:
-    analytics, generator = ChaosAnalytics(), np.random.default_rng(4)
+    analytics = ChaosAnalytics()
+    generator = np.random.default_rng(4)
     for minute in range(180):
         slow = 100.0 if 120 <= minute < 150 else 1.0
         latencies = 50 * slow * generator.lognormal(0, 0.2, 60)

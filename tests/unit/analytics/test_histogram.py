@@ -124,7 +124,8 @@ def test_bytes_that_are_no_blob_are_told(data: bytes) -> None:
 
 
 def test_a_compact_form_is_added_as_the_histogram_itself() -> None:
-    one, two = LogHistogram({0: 1, 5: 2}), LogHistogram({5: 1, 900: 3})
+    one = LogHistogram({0: 1, 5: 2})
+    two = LogHistogram({5: 1, 900: 3})
     one.merge_packed(two.pack())
     assert one.counts == {0: 1, 5: 3, 900: 3}
     with pytest.raises(UsageError):

@@ -75,7 +75,8 @@ def test_a_fault_that_is_on_there_explains_it(fault: KnownFault, expected: bool)
 
 
 def test_what_outlasts_its_fault_is_unexpected_and_comes_first() -> None:
-    incidents, fault = IncidentTracker(), KnownFault("f", 0, 100)
+    incidents = IncidentTracker()
+    fault = KnownFault("f", 0, 100)
     assert incidents.observe(signal(60), [fault])[0].expected
     incidents.observe(signal(60, 0.9, metric="other"), [fault])
     later = incidents.observe(signal(101 + AFTERMATH_SECONDS), [fault])[0]

@@ -78,7 +78,9 @@ def test_one_by_one_in_batches_and_in_cells_is_the_same() -> None:
         )
         for _ in range(500)
     ]
-    single, batched, celled = ChaosAnalytics(), ChaosAnalytics(), ChaosAnalytics()
+    single = ChaosAnalytics()
+    batched = ChaosAnalytics()
+    celled = ChaosAnalytics()
     for at, endpoint, status, latency in rows:
         single.record_event("request", at=at, endpoint=endpoint, status=status, latency_ms=latency)
     at, endpoint, status, latency = zip(*rows, strict=True)
@@ -164,7 +166,8 @@ def test_steps_of_the_clock_leave_nothing_behind() -> None:
 
 def test_one_event_of_the_future_does_not_end_the_present() -> None:
     """Data of the future may be recorded, as of a simulation; but not after events that have happened."""
-    now, day = SystemClock().wall() // 1, 86_400.0
+    now = SystemClock().wall() // 1
+    day = 86_400.0
     analytics = ChaosAnalytics()
     for at in (now - 60, now + 30 * day, now - 30):
         analytics.record_event("request", at=at)

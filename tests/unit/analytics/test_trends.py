@@ -92,7 +92,8 @@ def test_whitening_bridges_gaps() -> None:
 
 
 def test_both_tests_agree_on_a_clear_slope_and_ranks_bear_outliers() -> None:
-    places, values = np.arange(60.0), 0.2 * np.arange(60.0) + ar1(60, 0.0, 4)
+    places = np.arange(60.0)
+    values = 0.2 * np.arange(60.0) + ar1(60, 0.0, 4)
     values[50] = -500.0
     assert mann_kendall(places, values).probability_rising > 0.999
     assert find_trend(minutes(values + 1_000)).test == "mannKendall"
@@ -118,7 +119,8 @@ def test_how_much_it_varies_is_told_beside_its_rhythm() -> None:
 @pytest.mark.parametrize(("height", "length"), [(60.0, 8), (-60.0, 8), (30.0, 48)])
 def test_what_happened_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: float, length: int) -> None:
     """Of two days the season is half what either had: a bump in one must not become a fall in the other."""
-    places, bump = np.arange(288 * days), 288 * (days - 1) + 130
+    places = np.arange(288 * days)
+    bump = 288 * (days - 1) + 130
     values = 100 + 40 * np.sin(2 * np.pi * places / 288) + 2.5 * ar1(len(places), 0.0, 7)
     values[bump : bump + length] += height
     found = find_trend(Series.regular(0.0, 300.0, values))
@@ -158,7 +160,8 @@ def test_another_level_is_told_apart_from_the_rhythm_of_the_day(days: int, heigh
 @pytest.mark.parametrize(("days", "height"), [(7, 20.0), (14, 8.0), (14, 100.0)])
 def test_another_level_is_told_apart_from_the_rhythm_of_hourly_readings(days: int, height: float) -> None:
     """Of two weeks that differ by it, the rhythm of a week would explain it away."""
-    hours, place = np.arange(24 * days), 14 * days + 3
+    hours = np.arange(24 * days)
+    place = 14 * days + 3
     values = 50 + 5 * np.sin(2 * np.pi * hours / 24) + ar1(len(hours), 0.0, 3) + height * (hours >= place)
     found = find_trend(Series.regular(0.0, 3_600.0, values))
     assert found.direction == "stable"

@@ -112,14 +112,16 @@ def test_latency_that_stays_longer_becomes_usual() -> None:
 
 
 def test_minutes_without_requests_say_nothing() -> None:
-    latency, errors = LatencyDetector("latency_p95"), ErrorRateDetector("error_ratio")
+    latency = LatencyDetector("latency_p95")
+    errors = ErrorRateDetector("error_ratio")
     for minute in range(200):
         assert latency.update(60.0 * minute, math.nan) is None
         assert errors.update(60.0 * minute, 0, 0) is None
 
 
 def errors_of(shares: list[float], requests: int = 200) -> list[tuple[int, Signal]]:
-    rng, watch = np.random.default_rng(8), ErrorRateDetector("error_ratio")
+    rng = np.random.default_rng(8)
+    watch = ErrorRateDetector("error_ratio")
     found = []
     for minute, share in enumerate(shares):
         signal = watch.update(60.0 * minute, float(rng.binomial(requests, share)), requests)
@@ -182,7 +184,8 @@ def test_a_trend_tells_when_the_limit_is_reached() -> None:
 
 
 def test_exhaustion_is_told_before_it_comes_and_worsens() -> None:
-    rng, watch = np.random.default_rng(10), ExhaustionDetector("memory_percent")
+    rng = np.random.default_rng(10)
+    watch = ExhaustionDetector("memory_percent")
     values = np.concatenate([np.full(100, 50.0), np.linspace(50, 100, 101)]) + rng.normal(0, 0.3, 201)
     found = [
         (minute, one) for minute, value in enumerate(values) if (one := watch.update(60.0 * minute, min(value, 100)))
@@ -195,7 +198,8 @@ def test_exhaustion_is_told_before_it_comes_and_worsens() -> None:
 
 
 def test_a_sawtooth_and_a_resource_that_is_not_used_are_no_exhaustion() -> None:
-    sawtooth, idle = ExhaustionDetector("memory_percent"), ExhaustionDetector("open_files", 1024)
+    sawtooth = ExhaustionDetector("memory_percent")
+    idle = ExhaustionDetector("open_files", 1024)
     for minute in range(600):
         sawtooth_signal = sawtooth.update(60.0 * minute, 50 + minute % 60 * 0.7)
         assert sawtooth_signal is None or minute <= 60
@@ -204,7 +208,8 @@ def test_a_sawtooth_and_a_resource_that_is_not_used_are_no_exhaustion() -> None:
 
 def spread(onsets: dict[str, int], seed: int = 11, steps: int = 150) -> list[Signal]:
     """What a watch says about six services of which some go bad for 20 steps from their onset."""
-    rng, watch = np.random.default_rng(seed), CascadeDetector("error_ratio", 10.0)
+    rng = np.random.default_rng(seed)
+    watch = CascadeDetector("error_ratio", 10.0)
     shape = 30 * (1 + 0.3 * rng.normal(size=20))
     found = []
     for step in range(steps):
@@ -230,7 +235,8 @@ def test_what_is_no_cascade(onsets: dict[str, int]) -> None:
 
 
 def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> None:
-    rng, watch = np.random.default_rng(0), CascadeDetector("error_ratio")
+    rng = np.random.default_rng(0)
+    watch = CascadeDetector("error_ratio")
     for step in range(1080):
         asked = rng.poisson(0.4, 20)
         failed = rng.binomial(asked, 0.02)
@@ -241,7 +247,8 @@ def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> Non
 @pytest.mark.parametrize("every", [3, 4, 5, 8])
 def test_a_cascade_begins_with_the_first_failure_also_where_the_second_comes_late(every: int) -> None:
     """The service that fails first is asked once in so many steps, those behind it in each."""
-    watch, found = CascadeDetector("error_ratio", 10.0), []
+    watch = CascadeDetector("error_ratio", 10.0)
+    found = []
     onsets = {"db": 400, "api": 401, "web": 402}
     for step in range(460):
         failing = {name: float(step >= onset) for name, onset in onsets.items()}

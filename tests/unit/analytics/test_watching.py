@@ -72,7 +72,8 @@ def test_a_few_events_after_a_quiet_hour_and_what_the_cluster_does_are_no_spike(
 
 
 def test_a_minute_of_which_nothing_is_known_teaches_counts_nothing() -> None:
-    watch, random = CountDetector("total_events"), np.random.default_rng(2)
+    watch = CountDetector("total_events")
+    random = np.random.default_rng(2)
     for minute in range(100):
         watch.update(60.0 * minute, float(random.poisson(50)))
     usual = watch.expected(6000.0)
@@ -112,10 +113,12 @@ def test_what_watches_remember_does_not_grow_with_the_names_that_come_and_go() -
 
 
 def test_services_that_are_gone_make_room_for_others_in_a_cascade() -> None:
-    random, watch = np.random.default_rng(3), CascadeDetector("error_ratio")
+    random = np.random.default_rng(3)
+    watch = CascadeDetector("error_ratio")
     for step in range(10):
         watch.update(10.0 * step, {f"old-{number}": random.normal() for number in range(cascade.MAX_SERVICES)})
-    shape, found = 30 * (1 + 0.3 * random.normal(size=20)), []
+    shape = 30 * (1 + 0.3 * random.normal(size=20))
+    found = []
     for step in range(10, 310):
         values = {name: float(random.normal()) for name in ("db", "api", "web")}
         for name, onset in {"db": 280, "api": 283, "web": 285}.items():

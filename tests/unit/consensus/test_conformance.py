@@ -50,7 +50,8 @@ async def test_a_proposal_through_a_follower_is_applied_there_when_it_returns(ei
 
 async def test_the_same_request_twice_is_applied_once(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     answers = [await leader.propose("r:1:1", b"x"), await follower.propose("r:1:1", b"x")]
     assert [each.result for each in answers] == [{"position": 1}, {"position": 1}]
     together = await asyncio.gather(leader.propose("r:1:2", b"y"), leader.propose("r:1:2", b"y"))
@@ -70,7 +71,8 @@ async def test_all_peers_apply_the_same_in_the_same_order(either: Cluster) -> No
 
 async def test_a_read_barrier_shows_every_earlier_write(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     outcome = await leader.propose("w:1", b"written")
     assert await follower.read_barrier(timeout=5) >= outcome.index
     assert either.machines[follower.status().name].commands == ["written"]
@@ -79,7 +81,8 @@ async def test_a_read_barrier_shows_every_earlier_write(either: Cluster) -> None
 
 async def test_only_a_leader_is_confirmed(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     outcome = await leader.propose("w:1", b"written")
     both = await asyncio.gather(leader.confirm_leadership(timeout=5), leader.confirm_leadership(timeout=5))
     assert min(both) >= outcome.index
@@ -142,7 +145,8 @@ async def test_a_command_may_not_be_larger_than_its_limit(either: Cluster) -> No
 
 async def test_a_leaders_own_command_needs_its_term(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     term = leader.status().term
     assert not leader.propose_as_leader("l:1", b"x", term - 1)
     assert not leader.propose_as_leader("l:2", b"x", term + 1)
@@ -153,7 +157,8 @@ async def test_a_leaders_own_command_needs_its_term(either: Cluster) -> None:
 
 async def test_messages_reach_a_peer_by_its_name(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     names = leader.status().name, follower.status().name
     got: list[tuple[str, str, dict[str, Any]]] = []
     leader.on_message(lambda sender, message: got.append((names[0], sender, message)))
@@ -171,8 +176,10 @@ async def test_messages_reach_a_peer_by_its_name(either: Cluster) -> None:
 
 async def test_whoever_asked_is_told_of_entries_and_changes(either: Cluster) -> None:
     await either.grow("a", "b", "c")
-    leader, follower = await either.leader(), a_follower(either)
-    applied, changed = [], []
+    leader = await either.leader()
+    follower = a_follower(either)
+    applied = []
+    changed = []
     follower.on_applied(lambda: applied.append(follower.status().applied_index))
     follower.on_change(lambda: changed.append(follower.status().leader))
     outcome = await leader.propose("w:1", b"x")
@@ -184,7 +191,8 @@ async def test_whoever_asked_is_told_of_entries_and_changes(either: Cluster) -> 
 async def test_a_lost_leader_is_replaced_and_writes_go_on(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     leader = await either.leader()
-    term, follower = leader.status().term, a_follower(either)
+    term = leader.status().term
+    follower = a_follower(either)
     await follower.propose("w:1", b"before")
     await either.stop(leader.status().name)
     outcome = await follower.propose("w:2", b"after", timeout=5)
@@ -195,7 +203,8 @@ async def test_a_lost_leader_is_replaced_and_writes_go_on(either: Cluster) -> No
 
 async def test_members_are_added_and_removed_by_the_leader(either: Cluster) -> None:
     await either.grow("a", "b")
-    leader, follower = await either.leader(), a_follower(either)
+    leader = await either.leader()
+    follower = a_follower(either)
     with pytest.raises(Conflict):
         await follower.add_voter("c", "127.0.0.1:1", timeout=1)
     await leader.propose("w:1", b"before it came")
@@ -236,7 +245,8 @@ async def test_the_last_voter_and_a_needed_one_are_not_removed(either: Cluster) 
 async def test_a_leader_hands_over_and_may_then_leave(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     leader = await either.leader()
-    name, term = leader.status().name, leader.status().term
+    name = leader.status().name
+    term = leader.status().term
     assert await leader.transfer_leadership(timeout=5)
     new = await either.leader()
     assert new.status().name != name

@@ -54,7 +54,8 @@ async def given_up_as_it_connects(greeted: bool) -> None:
     other = PeerIdentity(CLUSTER, "a", "directory-of-a", 1, f"127.0.0.1:{port}")
     transport.add_peer("a", other.address)
     attempt = asyncio.create_task(transport._connect("a"))
-    opened, stood = transport.on_opened, asyncio.Event()
+    opened = transport.on_opened
+    stood = asyncio.Event()
 
     def stands(connection: Connection) -> None:
         opened(connection)

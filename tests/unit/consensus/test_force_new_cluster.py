@@ -108,7 +108,8 @@ async def test_a_peer_that_was_never_let_in_cannot_go_on(tmp_path: Path) -> None
 async def test_a_cluster_that_begins_with_a_saved_state(tmp_path: Path, index: int) -> None:
     cluster = RealCluster(tmp_path)
     saved = RecordingStateMachine()
-    saved.commands, saved.results = ["one", "two"], {"1": 1, "2": 2}
+    saved.commands = ["one", "two"]
+    saved.results = {"1": 1, "2": 2}
     config = cluster.config("a")
     bootstrap.create_from_state(
         config.data_dir,

@@ -162,7 +162,8 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
 
     await until(still)
     connected = seen[-1]
-    old, new = secure.authority, CertificateAuthority.create(CLUSTER)
+    old = secure.authority
+    new = CertificateAuthority.create(CLUSTER)
     both = certificate_to_pem(old.certificate) + certificate_to_pem(new.certificate)
     for contexts in secure.contexts.values():
         contexts.replace(both)

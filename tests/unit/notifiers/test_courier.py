@@ -201,7 +201,8 @@ async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> 
         await asyncio.sleep(30)
         return web.Response()
 
-    hanging, well = NotificationReceiver(hang), NotificationReceiver(respond_ok)
+    hanging = NotificationReceiver(hang)
+    well = NotificationReceiver(respond_ok)
     async with world_with(tmp_path, deaf=hanging, pager=well) as world:
         world.halt(3)
         await well.wait(lambda ids: len(ids) == 3)

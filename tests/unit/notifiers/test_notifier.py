@@ -35,7 +35,7 @@ KEY = "0123456789abcdef0123456789abcdef"
 CLUSTER = "c" * 32
 VERDICT = Notice(
     "17-2", "verdict", 1_700_000_000_123, "checkout-1", "", "", "completed", "failed", "a <b> & c", "ops", ("pager",)
-)  # fmt: skip
+)
 
 
 def test_the_reasons_of_a_verdict_are_worded_on_delivery_and_an_abridged_one_keeps_its_code() -> None:

@@ -79,7 +79,8 @@ async def test_it_looks_often_at_what_is_on_and_seldom_at_everything(monkeypatch
             assert await reader.looks.get() is None
             reader.used = frozenset({"partition"})
             assert await reader.looks.get() == {"partition"}
-            reader.seen, reader.used = (seen(""),), frozenset({"latency"})
+            reader.seen = (seen(""),)
+            reader.used = frozenset({"latency"})
             while await reader.looks.get() != {"latency"}:
                 assert not looking.done()
             reader.used = frozenset()

@@ -48,7 +48,8 @@ class World:
     """Peers a, which founded the cluster, and b, which votes if it is said so."""
 
     def __init__(self, folder: Path, *, voters: str) -> None:
-        self.clock, self.network = FakeWallClock(), InMemoryNetwork()
+        self.clock = FakeWallClock()
+        self.network = InMemoryNetwork()
         self.identities = {"a": founder(folder, clock=self.clock), "b": peer(folder, "b", self.clock)}
         join_cluster(self.identities["a"], self.identities["b"])
         self.machines = {name: ReplicatedState() for name in "ab"}
@@ -57,7 +58,8 @@ class World:
 
     def _keeper(self, name: str) -> CertificateManager:
         log = self.logs[name]
-        machine, directory = self.machines[name], self.identities[name].directory_id
+        machine = self.machines[name]
+        directory = self.identities[name].directory_id
         clock = LogClock(self.clock, machine)
         return CertificateManager(
             self.identities[name], PeerContext(name, 1, directory, log=log, machine=machine, clock=clock)
@@ -99,7 +101,9 @@ async def rotation(world: World) -> CertificateAuthority:
 
 async def test_late_and_foreign_certificates_are_not_taken(tmp_path: Path) -> None:
     world = World(tmp_path, voters="a")
-    first, second, log = world.identities["a"], world.identities["b"], world.logs["b"]
+    first = world.identities["a"]
+    second = world.identities["b"]
+    log = world.logs["b"]
     foreign = certify(first, second, request=create_csr(new_key(), "b").decode())
     async with world.running("a", "b"):
         before = serial(second)
@@ -141,7 +145,8 @@ async def test_a_state_that_is_older_than_the_disk_changes_nothing_on_it(tmp_pat
     first = world.identities["a"]
     async with world.running("a", "b"):
         pass
-    old, new = first.signer(), CertificateAuthority.create(CLUSTER)
+    old = first.signer()
+    new = CertificateAuthority.create(CLUSTER)
     assert old is not None
     first.folder.write_authorities([old.certificate, new.certificate])
     first.folder.write_authority(new)

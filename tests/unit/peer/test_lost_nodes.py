@@ -15,7 +15,9 @@ from tests.support.waiting import until
 async def test_a_peer_that_is_cut_off_takes_nobody_for_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     here = Node("here", 1, "", "", "", labels={NODE_LABEL: "worker-1"})
     gone = Node("gone", 1, "", "", "", labels={NODE_LABEL: "worker-2"}, status=NodeStatus.FAILED)
-    looks, reverted, leased = [], [], False
+    looks = []
+    reverted = []
+    leased = False
 
     def lease() -> bool:
         looks.append(leased)

@@ -39,9 +39,12 @@ def key_in(certificate: x509.Certificate) -> object:
 
 
 def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_path: Path) -> None:
-    first, joiner = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b")
     join_cluster(first, joiner)
-    contexts, leaf, key = joiner.contexts, joiner.contexts.leaf, key_in(joiner.certificate)
+    contexts = joiner.contexts
+    leaf = joiner.contexts.leaf
+    key = key_in(joiner.certificate)
     join_cluster(first, joiner)
     assert joiner.contexts is contexts  # the ports and the Raft connections have it
     assert contexts.leaf != leaf
@@ -53,7 +56,8 @@ def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_pa
 
 @pytest.mark.parametrize("wrong", ["key", "name", "directory", "authority"])
 def test_a_certificate_that_is_not_for_this_peer_is_not_taken(tmp_path: Path, wrong: str) -> None:
-    first, joiner = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b")
     join_cluster(first, joiner)
     (tmp_path / "elsewhere").mkdir()
     answers = {
@@ -93,7 +97,8 @@ def test_a_restart_while_the_ca_is_replaced_signs_with_the_one_that_others_trust
 def test_a_peer_without_the_key_of_the_ca_goes_on_with_a_certificate_that_has_ended(tmp_path: Path) -> None:
     """The others know it, whatever the dates in its certificate; one of them signs it another one."""
     clock = FakeWallClock()
-    first, joiner = founder(tmp_path, clock=clock), peer(tmp_path, "b", clock)
+    first = founder(tmp_path, clock=clock)
+    joiner = peer(tmp_path, "b", clock)
     join_cluster(first, joiner)
     for away in (40, -80):
         clock.now += away * 24 * 3600
@@ -104,7 +109,8 @@ def test_a_peer_without_the_key_of_the_ca_goes_on_with_a_certificate_that_has_en
 
 def test_a_peer_whose_clock_differs_by_days_from_that_of_the_signer_does_not_ask_without_end(tmp_path: Path) -> None:
     clock = FakeWallClock()
-    first, joiner = founder(tmp_path), peer(tmp_path, "b", clock)
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b", clock)
     join_cluster(first, joiner)
     clock.now += 10 * 24 * 3600
     assert joiner.renewal_due()
@@ -120,7 +126,8 @@ def broken(*_: object) -> None:
 def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As an observer has none: nobody could join the cluster that it goes on with alone, nor sign its certificate. Also
     if it is killed amid that."""
-    first, observer = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    observer = peer(tmp_path, "b")
     join_cluster(first, observer)
     assert observer.signer() is None
     killed = peer(tmp_path, "b")
@@ -140,7 +147,8 @@ def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, mon
 
 
 def test_a_certificate_that_its_ca_has_not_signed_like_that_is_damaged(tmp_path: Path) -> None:
-    first, joiner = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b")
     join_cluster(first, joiner)
     (tmp_path / "elsewhere").mkdir()
     joiner.folder.write_certificate(certify(founder(tmp_path / "elsewhere"), joiner, name="x").encode())
@@ -149,7 +157,8 @@ def test_a_certificate_that_its_ca_has_not_signed_like_that_is_damaged(tmp_path:
 
 
 def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admission(tmp_path: Path) -> None:
-    first, joiner = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b")
     where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
     for identity, request, told in (
         (first, "", "has a CA of its own"),
@@ -163,7 +172,8 @@ def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admis
 async def test_a_disk_that_hangs_keeps_nobody_waiting_for_a_new_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, written = founder(tmp_path), threading.Event()
+    first = founder(tmp_path)
+    written = threading.Event()
     monkeypatch.setattr(first.folder, "write_authority", lambda authority: written.wait(60))
     monkeypatch.setattr(limits, "WRITE_TIMEOUT", 0.05)
     try:
@@ -206,7 +216,8 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
     "wrong", [{"request": "nonsense"}, {"hosts": ("*.example",)}, {"hosts": (" ",)}, {"hosts": ("é",)}]
 )
 def test_a_join_that_cannot_be_signed_is_refused_before_admission(tmp_path: Path, wrong: dict[str, object]) -> None:
-    first, joiner = founder(tmp_path), peer(tmp_path, "b")
+    first = founder(tmp_path)
+    joiner = peer(tmp_path, "b")
     access = AccessManager(AT_FIRST, first)
     good: dict[str, object] = {"request": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
     where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")

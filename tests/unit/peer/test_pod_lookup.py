@@ -84,7 +84,7 @@ def test_the_ports_are_those_that_are_meant() -> None:
     one = pod("a")
     one["spec"]["containers"][0]["ports"] = [
         {"containerPort": 8080, "name": "http"}, {"containerPort": 53, "protocol": "UDP"}, {"containerPort": 9090},
-    ]  # fmt: skip
+    ]
 
     def ports(*wanted: int | str) -> tuple[int, ...]:
         (found,) = choose_pods(RULE, OPEN, [one], wanted, 7, PEERS)

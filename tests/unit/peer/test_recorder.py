@@ -26,7 +26,8 @@ async def test_a_run_that_ended_while_this_peer_was_away_is_not_on_forever(
     """The peer got a snapshot in place of the part of the log that told the end."""
     monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
+    analyst = AnalystProcess(tmp_path, "n", clock)
+    proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
     late = ["one"]
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=lambda: late)
     recorder = AnalyticsFeed(analyst, health, proxy, "n")
@@ -69,8 +70,10 @@ def bad_reverts(health: NodeHealth) -> int:
 async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
-    analyst, proxy = AnalystProcess(tmp_path, "n", clock), ProxySupervisor(tmp_path / "proxy.sock", clock)
-    quiet, asked = TrafficBucket(1), TrafficBucket(2, counts={"type": {REQUEST: (1, 0)}})
+    analyst = AnalystProcess(tmp_path, "n", clock)
+    proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
+    quiet = TrafficBucket(1)
+    asked = TrafficBucket(2, counts={"type": {REQUEST: (1, 0)}})
     cells = [cell.encode() for cell in (quiet, quiet, asked, quiet)]
     monkeypatch.setattr(proxy, "take_buckets", lambda: cells)
     recorder = AnalyticsFeed(

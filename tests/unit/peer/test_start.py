@@ -66,7 +66,8 @@ def test_a_second_peer_leaves_what_the_first_has_on(tmp_path: Path, journal: Und
 
 
 def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
-    folder, precious = tmp_path / "shared", tmp_path / "precious"
+    folder = tmp_path / "shared"
+    precious = tmp_path / "precious"
     precious.write_text("mine")
     made = UndoJournal(folder)
     step = {"do": "resources.end", "token": "x", "cgroup": "", "folder": str(folder / "x"), "files": [str(precious)]}

@@ -144,7 +144,8 @@ async def test_pages_are_read_across_files(trail: Trail, monkeypatch: pytest.Mon
     give(file, trail.decide(40))
     assert await file.read(None, 25) == trail.records[-25:]
     assert len(trail.files) > 2
-    after, seen = 0, []
+    after = 0
+    seen = []
     while page := await file.read(after, 7):
         seen += page
         after = seen[-1].index

@@ -21,7 +21,8 @@ BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "authMethod": "t
 @pytest.fixture
 def said() -> Iterator[io.StringIO]:
     """What the peer's log takes, as JSON."""
-    log, handler = logging.getLogger("raftchaos"), logging.StreamHandler(io.StringIO())
+    log = logging.getLogger("raftchaos")
+    handler = logging.StreamHandler(io.StringIO())
     handler.setFormatter(logs.JsonLinesFormatter("n1", "main"))
     level = log.level
     log.addHandler(handler)

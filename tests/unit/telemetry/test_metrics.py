@@ -231,7 +231,8 @@ def test_only_a_leader_tells_who_is_behind(source: FakeMetricsSource, metrics: M
 
 
 def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
-    other, start = FakeMetricsSource(), source.machine.snapshot()
+    other = FakeMetricsSource()
+    start = source.machine.snapshot()
     for peer in (source, other):
         peer.machine.restore(start)
         for number in range(20):
@@ -351,7 +352,8 @@ def test_tasks_and_steps_are_timed_from_their_events(
 def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: FakeMetricsSource, counts: PeerCounters) -> None:
     events: list[Event] = []
     source.machine.events.subscribe(events.append)
-    live, seen = LiveEvents(counts), []
+    live = LiveEvents(counts)
+    seen = []
     source.register("node-3")
     source.submit("t-1")
     runs = {node: source.run_first_step("t-1", node) for node in ("node-1", "node-2", "node-3")}
@@ -411,7 +413,8 @@ def test_promtool_takes_the_exposition(metrics: MetricsExporter, require: Callab
 
 
 def test_uses_are_read_from_dashboards_and_rules(tmp_path: Path) -> None:
-    boards, rules = tmp_path / "grafana" / "dashboards", tmp_path / "deploy" / "prometheus"
+    boards = tmp_path / "grafana" / "dashboards"
+    rules = tmp_path / "deploy" / "prometheus"
     boards.mkdir(parents=True)
     rules.mkdir(parents=True)
     panel = '{"title": "Commits", "targets": [{"expr": "rate(raftchaos_raft_commit_seconds_bucket[1m])"}]}'
