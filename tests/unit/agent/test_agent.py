@@ -1,4 +1,4 @@
-"""The agent in its cluster: runs are injected once, end in time, and never outlive lease, halt or peer."""
+"""Tests of the agent: runs are injected once, end in time, and never outlive a lease, a halt or the peer."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ INTERRUPTED = RunStatus.INTERRUPTED
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[AgentCluster]:
-    made = AgentCluster(tmp_path)
-    yield made
-    await made.close()
+    agent_cluster = AgentCluster(tmp_path)
+    yield agent_cluster
+    await agent_cluster.close()
 
 
-async def test_a_run_is_granted_injected_told_reverted_and_forgotten(
+async def test_a_run_is_granted_injected_reported_reverted_and_forgotten(
     cluster: AgentCluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "raftchaos.agent")
@@ -57,14 +57,14 @@ async def test_a_run_is_granted_injected_told_reverted_and_forgotten(
     ]
 
 
-async def test_a_run_that_touched_nothing_says_so_in_words(cluster: AgentCluster) -> None:
+async def test_a_run_that_affected_nothing_reports_that_as_its_reason(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task(seconds=0.2)
     await until(status_is(node, run, RunStatus.SUCCEEDED))
     assert node.run_of(run).reason.startswith("no traffic reached proxy web ")
 
 
-async def test_the_end_of_the_lease_interrupts_and_a_new_lease_does_not_take_it_up(cluster: AgentCluster) -> None:
+async def test_an_expired_lease_interrupts_a_run_and_a_new_lease_does_not_resume_it(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -76,7 +76,7 @@ async def test_the_end_of_the_lease_interrupts_and_a_new_lease_does_not_take_it_
     assert len(node.proxy.injections) == 1
 
 
-async def test_a_lease_that_ended_and_began_again_between_two_looks_interrupts_too(cluster: AgentCluster) -> None:
+async def test_a_lease_that_expired_and_was_renewed_between_two_checks_also_interrupts(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -86,10 +86,10 @@ async def test_a_lease_that_ended_and_began_again_between_two_looks_interrupts_t
     assert node.proxy.faults == {}
 
 
-async def test_a_grant_whose_lease_ended_before_the_injection_is_over(cluster: AgentCluster) -> None:
+async def test_a_grant_is_not_injected_after_its_lease_has_expired(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     journal = UndoJournal(node.folder)
-    assert journal.try_lock()  # so that the injection waits
+    assert journal.try_lock()  # Holding the lock makes the injection wait.
     run = await cluster.task()
     await until(status_is(node, run, RunStatus.GRANTED))
     node.lapse()
@@ -102,7 +102,7 @@ async def test_a_grant_whose_lease_ended_before_the_injection_is_over(cluster: A
 
 
 @pytest.mark.parametrize(("command", "reason"), [(CancelTask("t"), "cancelled"), (PauseTask("t"), "paused")])
-async def test_cancel_and_pause_take_back_what_is_on(
+async def test_cancel_and_pause_revert_active_faults(
     cluster: AgentCluster, command: CancelTask | PauseTask, reason: str
 ) -> None:
     node = await cluster.add("a")
@@ -114,7 +114,7 @@ async def test_cancel_and_pause_take_back_what_is_on(
     assert node.proxy.faults == {}
 
 
-async def test_a_node_that_was_given_up_takes_back_and_tells_its_effect(cluster: AgentCluster) -> None:
+async def test_a_node_marked_as_failed_reverts_its_fault_and_reports_the_effect(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -126,29 +126,29 @@ async def test_a_node_that_was_given_up_takes_back_and_tells_its_effect(cluster:
     assert node.run_of(run).reason == "nodeFailed"
 
 
-async def test_a_restarted_peer_injects_nothing_of_its_earlier_start(cluster: AgentCluster) -> None:
+async def test_a_restarted_peer_injects_no_run_of_its_previous_incarnation(cluster: AgentCluster) -> None:
     await cluster.add("b")
     node = await cluster.add("a")
     run = (await cluster.task())._replace(node="a")
     await until(status_is(node, run, ACTIVE))
     await node.kill()
     cluster.network.kill("a")
-    again = await cluster.add("a", 2, register=False)
-    again.lease.begin()
-    await until(lambda: run in again.state.runs)
-    assert not again.executor.has_reverted_leftovers
-    assert again.run_of(run).status is ACTIVE
-    journal = UndoJournal(again.folder)  # what the reaper does
+    restarted = await cluster.add("a", 2, register=False)
+    restarted.lease.begin()
+    await until(lambda: run in restarted.state.runs)
+    assert not restarted.executor.has_reverted_leftovers
+    assert restarted.run_of(run).status is ACTIVE
+    journal = UndoJournal(restarted.folder)  # Act as the reaper would.
     await until(journal.try_lock)
     assert journal.mark_done(str(run), ({"touched": 4},), "reaper")
     journal.unlock()
     journal.close()
-    await until(status_is(again, run, INTERRUPTED))
-    assert (again.run_of(run).reason, again.run_of(run).effects) == ("peerRestarted", ({"touched": 4},))
-    assert again.proxy.injections == []
+    await until(status_is(restarted, run, INTERRUPTED))
+    assert (restarted.run_of(run).reason, restarted.run_of(run).effects) == ("peerRestarted", ({"touched": 4},))
+    assert restarted.proxy.injections == []
 
 
-async def test_what_the_reaper_undid_is_believed(cluster: AgentCluster) -> None:
+async def test_a_revert_by_the_reaper_interrupts_the_run_with_the_recorded_effects(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -163,7 +163,7 @@ async def test_what_the_reaper_undid_is_believed(cluster: AgentCluster) -> None:
     assert node.proxy.faults == {}
 
 
-async def test_a_fault_that_cannot_be_put_on_fails_its_run(cluster: AgentCluster) -> None:
+async def test_a_fault_that_cannot_be_injected_fails_its_run(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     node.proxy.answers = False
     run = await cluster.task()
@@ -178,7 +178,7 @@ async def test_a_fault_that_cannot_be_put_on_fails_its_run(cluster: AgentCluster
 async def test_a_fault_that_is_refused_when_its_run_begins_fails_it(
     cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Begun again and again, it would stand until the leader takes the node for one that hangs."""
+    """If the run were retried forever, it would be stuck until the leader considered the node hung."""
 
     def refuse(*_: object) -> tuple[str, ...]:
         raise Refused("it relays TLS")
@@ -190,32 +190,32 @@ async def test_a_fault_that_is_refused_when_its_run_begins_fails_it(
     assert node.run_of(run).reason == "it relays TLS"
 
 
-async def test_a_run_at_what_takes_the_place_of_a_target_waits_until_that_is_there(
+async def test_a_retargeted_run_waits_for_the_replacement_of_its_target(
     cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A process that is restarted again and again is not there at each moment."""
-    looks = 0
+    """A process that is restarted repeatedly does not exist at every moment."""
+    lookups = 0
 
     def is_gone(*_: object) -> tuple[str, ...]:
-        nonlocal looks
-        looks += 1
+        nonlocal lookups
+        lookups += 1
         raise NotFound("found no process")
 
     node = await cluster.add("a")
     run = await cluster.task(retarget=True)
     await until(status_is(node, run, ACTIVE))
-    with monkeypatch.context() as replaced:
-        replaced.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.TARGET_REPLACED})
-        replaced.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.executor, "early_end_reasons", lambda: {str(run): run_reasons.TARGET_REPLACED})
+        patch.setattr(type(node.executor.fault("latency")), "resolve", is_gone)
         await until(status_is(node, run, INTERRUPTED))
-        following = run._replace(attempt=2)
-        await cluster.say(PlanRuns(1, run.task, [(str(following), 600.0)]))
-        await until(lambda: looks > 1)
-    await until(status_is(node, following, ACTIVE, RunStatus.FAILED))
-    assert node.run_of(following).status is ACTIVE
+        next_attempt = run._replace(attempt=2)
+        await cluster.say(PlanRuns(1, run.task, [(str(next_attempt), 600.0)]))
+        await until(lambda: lookups > 1)
+    await until(status_is(node, next_attempt, ACTIVE, RunStatus.FAILED))
+    assert node.run_of(next_attempt).status is ACTIVE
 
 
-async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: AgentCluster) -> None:
+async def test_a_revert_that_keeps_failing_is_reported_and_retried(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -236,23 +236,23 @@ async def test_a_revert_that_keeps_failing_is_told_and_goes_on(cluster: AgentClu
     assert node.executor.unfinished_runs() == frozenset()
 
 
-async def test_a_revert_that_hangs_is_told_as_one_that_fails(
-    cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Such as the removal of a file whose server is gone, which no time limit cuts off. Untold, the leader would take
-    the node for one that hangs, and forget what is still on."""
+async def test_a_hanging_revert_is_reported_as_failed(cluster: AgentCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An example is the removal of a file whose server is gone, which no timeout can interrupt.
+
+    Without a report, the leader would consider the node hung and forget the faults that are still active.
+    """
     monkeypatch.setattr(limits, "REVERT_HANG_TIMEOUT", 0.05)
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
-    go_on = asyncio.Event()
-    tries: list[str] = []
-    really = node.executor.revert
+    release = asyncio.Event()
+    attempts: list[str] = []
+    real_revert = node.executor.revert
 
     async def revert(run: str) -> RevertResult:
-        tries.append(run)
-        await go_on.wait()
-        return await really(run)
+        attempts.append(run)
+        await release.wait()
+        return await real_revert(run)
 
     monkeypatch.setattr(node.executor, "revert", revert)
     await cluster.say(CancelTask("t"))
@@ -260,8 +260,8 @@ async def test_a_revert_that_hangs_is_told_as_one_that_fails(
     cluster.clock.shift += limits.REVERT_FAILURE_TIMEOUT
     await until(status_is(node, run, RunStatus.REVERT_FAILED))
     assert node.agent.problems() == (f"{run} could not be reverted: the revert is hanging",)
-    assert tries == [str(run)]
-    go_on.set()
+    assert attempts == [str(run)]
+    release.set()
     await until(lambda: run not in node.state.unreverted_runs)
     assert node.executor.unfinished_runs() == frozenset()
 
@@ -274,7 +274,7 @@ async def test_an_offer_is_taken_by_one_node(cluster: AgentCluster) -> None:
     assert [node.name for node in nodes if node.proxy.injections] == [taker]
 
 
-async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluster: AgentCluster) -> None:
+async def test_a_run_refused_for_an_overlapping_target_is_requested_again(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     first = await cluster.task(seconds=1.0)
     await until(status_is(node, first, ACTIVE))
@@ -285,7 +285,7 @@ async def test_a_run_refused_for_an_overlapping_target_is_asked_for_again(cluste
     assert node.run_of(first).status is RunStatus.SUCCEEDED
 
 
-async def test_without_a_quorum_a_run_ends_in_time_and_is_told_later(cluster: AgentCluster) -> None:
+async def test_without_a_quorum_a_run_ends_in_time_and_is_reported_later(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     for name in ("b", "c"):
         await cluster.add(name)
@@ -300,7 +300,7 @@ async def test_without_a_quorum_a_run_ends_in_time_and_is_told_later(cluster: Ag
     await until(status_is(node, run, RunStatus.SUCCEEDED))
 
 
-async def test_stopping_takes_back_everything_tells_it_and_starts_nothing(cluster: AgentCluster) -> None:
+async def test_stopping_reverts_and_reports_all_runs_and_starts_no_new_one(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))
@@ -313,7 +313,7 @@ async def test_stopping_takes_back_everything_tells_it_and_starts_nothing(cluste
     assert len(node.proxy.injections) == 1
 
 
-async def test_stopping_gives_up_in_time_when_something_stays_on(cluster: AgentCluster) -> None:
+async def test_stopping_times_out_if_a_fault_cannot_be_reverted(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     run = await cluster.task()
     await until(status_is(node, run, ACTIVE))

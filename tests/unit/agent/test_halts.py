@@ -1,4 +1,4 @@
-"""Halts: at once, everywhere that can be reached, remembered, and lifted only by the log."""
+"""Tests of halts: they act immediately on every reachable peer, persist, and are lifted only through the log."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ OPERATOR = {"name": "ci", "role": "operator", "address": "", "authMethod": "sock
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[AgentCluster]:
-    made = AgentCluster(tmp_path)
-    yield made
-    await made.close()
+    agent_cluster = AgentCluster(tmp_path)
+    yield agent_cluster
+    await agent_cluster.close()
 
 
-async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: AgentCluster) -> None:
+async def test_a_halt_reverts_faults_and_is_persisted_broadcast_and_logged(cluster: AgentCluster) -> None:
     first = await cluster.add("a")
     second = await cluster.add("b")
     run = await cluster.task()
@@ -46,7 +46,7 @@ async def test_a_halt_reverts_is_remembered_told_and_logged(cluster: AgentCluste
     assert first.halts.uncommitted == ()
 
 
-async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_message_is_ignored(
+async def test_a_lifted_halt_is_dropped_and_a_late_message_about_it_is_ignored(
     cluster: AgentCluster,
 ) -> None:
     first = await cluster.add("a")
@@ -57,13 +57,13 @@ async def test_it_is_dropped_when_the_state_knows_it_as_lifted_and_a_late_messag
     await until(lambda: not first.halts.halted and not second.halts.halted)
     await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list) == [])
     assert first.mailbox.send("b", HaltMessage(answer.id, "late", "a"))
-    await asyncio.sleep(0)  # it has arrived
+    await asyncio.sleep(0)  # Let the message arrive.
     assert not second.halts.halted
     assert (await first.halts.halt("again", answer.id)).logged
     assert not first.halts.halted
 
 
-async def test_it_works_without_a_quorum_and_is_logged_when_there_is_one(cluster: AgentCluster) -> None:
+async def test_a_halt_works_without_a_quorum_and_is_logged_once_there_is_one(cluster: AgentCluster) -> None:
     nodes = [await cluster.add(name) for name in ("a", "b", "c")]
     run = await cluster.task()
     await until(status_is(nodes[0], run, RunStatus.ACTIVE))
@@ -77,7 +77,7 @@ async def test_it_works_without_a_quorum_and_is_logged_when_there_is_one(cluster
     await until(lambda: all(answer.id in node.state.halts for node in nodes))
 
 
-async def test_it_survives_a_restart_of_its_peer(cluster: AgentCluster) -> None:
+async def test_a_halt_survives_a_restart_of_its_peer(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     await cluster.add("b")
     await cluster.add("c")
@@ -85,21 +85,21 @@ async def test_it_survives_a_restart_of_its_peer(cluster: AgentCluster) -> None:
     answer = await node.halts.halt("cut off")
     await node.kill()
     cluster.network.kill("a")
-    again = await cluster.add("a", 2, register=False)
-    assert again.halts.halted
+    restarted = await cluster.add("a", 2, register=False)
+    assert restarted.halts.halted
     cluster.network.heal()
-    await until(lambda: answer.id in again.state.halts)
+    await until(lambda: answer.id in restarted.state.halts)
 
 
-async def test_the_same_halt_again_is_one_halt(cluster: AgentCluster) -> None:
+async def test_repeating_a_halt_with_the_same_id_is_idempotent(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     answers = [await node.halts.halt("once", "my-halt") for _ in range(3)]
     assert {answer.id for answer in answers} == {"my-halt"}
     assert list(node.state.halts) == ["my-halt"]
 
 
-async def test_a_halt_by_a_role_of_another_release_stops_faults_and_no_peer(cluster: AgentCluster) -> None:
-    """The log must not hold a caller whom this release does not know: every peer would go on no further."""
+async def test_a_halt_by_an_unknown_role_is_logged_without_stopping_the_peer(cluster: AgentCluster) -> None:
+    """A caller that this release does not know must stay out of the log, or every peer would stop applying it."""
     node = await cluster.add("a")
     for name, role in (("known", "operator"), ("unknown", "auditor")):
         node.mailbox.send("a", HaltMessage(name, "", "a", {**OPERATOR, "role": role}))
@@ -107,11 +107,11 @@ async def test_a_halt_by_a_role_of_another_release_stops_faults_and_no_peer(clus
     assert not node.machine.incompatibility_reason
 
 
-async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: AgentCluster) -> None:
+async def test_stored_halts_are_bounded_and_the_peer_stays_halted(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
     for number in range(limits.MAX_LOCAL_HALTS + 2):
         node.mailbox.send("a", HaltMessage(f"h{number}", "", "a", OPERATOR))
-    await asyncio.sleep(0)  # they have arrived
+    await asyncio.sleep(0)  # Let the messages arrive.
     assert len(node.halts._callers) == limits.MAX_LOCAL_HALTS
     assert node.halts.halted
     await until(lambda: len(read_record(node.folder / "halt.msgpack", HALTS, list) or []) == limits.MAX_LOCAL_HALTS)
@@ -119,18 +119,18 @@ async def test_more_than_can_be_remembered_keep_the_peer_halted(cluster: AgentCl
 
 async def test_bad_ids_are_refused(cluster: AgentCluster) -> None:
     node = await cluster.add("a")
-    bad = ["x" * 1000, "\N{LATIN SMALL LETTER E WITH ACUTE}" * 60, "a\nb", "\ud800"]
-    for text in bad:  # what the log refuses could never be lifted
+    invalid_ids = ["x" * 1000, "\N{LATIN SMALL LETTER E WITH ACUTE}" * 60, "a\nb", "\ud800"]
+    for halt_id in invalid_ids:  # A halt whose ID the log refuses could never be lifted.
         with pytest.raises(UsageError, match="halt id"):
-            await node.halts.halt("why", text)
-    for text in ["", *bad[:3]]:
-        node.mailbox.send("a", HaltMessage(text, "", "a"))
-    await asyncio.sleep(0)  # they have arrived
+            await node.halts.halt("why", halt_id)
+    for halt_id in ["", *invalid_ids[:3]]:
+        node.mailbox.send("a", HaltMessage(halt_id, "", "a"))
+    await asyncio.sleep(0)  # Let the messages arrive.
     assert not node.halts.halted
 
 
-async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: AgentCluster) -> None:
-    """JSON may hold half a surrogate pair; it must not keep a halt from being obeyed, remembered and logged."""
+async def test_invalid_unicode_in_a_reason_is_replaced(cluster: AgentCluster) -> None:
+    """JSON may contain half a surrogate pair. The halt must still be obeyed, persisted and logged."""
     node = await cluster.add("a")
     answer = await node.halts.halt("smoke\ud800")
     assert answer.logged
@@ -139,7 +139,7 @@ async def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(cluster: AgentCl
     assert [halt["reason"] for halt in read_record(node.folder / "halt.msgpack", HALTS, list)] == ["smoke?"]
 
 
-async def test_a_damaged_file_is_not_taken_for_no_halt(cluster: AgentCluster) -> None:
+async def test_a_damaged_halt_file_is_refused(cluster: AgentCluster) -> None:
     (cluster.folder / "a").mkdir()
     (cluster.folder / "a" / "halt.msgpack").write_bytes(b"garbage, longer than a head of it")
     with pytest.raises(DataCorrupt, match=r"halt\.msgpack"):
@@ -151,11 +151,11 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
 ) -> None:
     first = await cluster.add("a")
     second = await cluster.add("b")
-    go_on = threading.Event()
+    release = threading.Event()
 
     def write(path: Path, file_format: Format, value: object) -> None:
         if path.parent == first.folder:
-            go_on.wait(TIMEOUT_SECONDS)
+            release.wait(TIMEOUT_SECONDS)
         write_record(path, file_format, value)
 
     monkeypatch.setattr("raftchaos.agent.halts.write_record", write)
@@ -165,7 +165,7 @@ async def test_a_disk_that_hangs_delays_neither_the_others_nor_the_log(
         assert second.halts.halted
         assert not (first.folder / "halt.msgpack").exists()
     finally:
-        go_on.set()
+        release.set()
     await until(lambda: read_record(first.folder / "halt.msgpack", HALTS, list))
 
 

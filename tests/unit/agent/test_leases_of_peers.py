@@ -1,4 +1,4 @@
-"""Leases between running peers: pings, rounds, pongs, failover, and what a peer does when they stop."""
+"""Tests of leases between running peers: pings, rounds, pongs, failover, and expiry."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Scenario = Callable[[LeaseCluster, dict[str, LeasePeer]], Awaitable[None]]
 
 
 @asynccontextmanager
-async def running(*names: str) -> AsyncIterator[tuple[LeaseCluster, dict[str, LeasePeer]]]:
+async def running_cluster(*names: str) -> AsyncIterator[tuple[LeaseCluster, dict[str, LeasePeer]]]:
     cluster = LeaseCluster(*names)
     peers = {name: LeasePeer(cluster, name) for name in names}
     async with asyncio.TaskGroup() as group:
@@ -29,11 +29,11 @@ async def running(*names: str) -> AsyncIterator[tuple[LeaseCluster, dict[str, Le
             task.cancel()
 
 
-def play(scenario: Scenario) -> None:
-    """Runs a scenario in a cluster of three whose first peer leads and whose peers all hold a lease."""
+def run_scenario(scenario: Scenario) -> None:
+    """Run a scenario in a cluster of three peers in which `a` leads and every peer holds a lease."""
 
     async def main() -> None:
-        async with running("a", "b", "c") as (cluster, peers):
+        async with running_cluster("a", "b", "c") as (cluster, peers):
             cluster.elect("a")
             await until(lambda: all(peer.keeper.has_lease() for peer in peers.values()), 1.0)
             await scenario(cluster, peers)
@@ -41,7 +41,7 @@ def play(scenario: Scenario) -> None:
     run_virtually(main)
 
 
-def test_every_peer_holds_a_lease_the_leader_too_as_long_as_there_is_a_leader() -> None:
+def test_every_peer_including_the_leader_holds_a_lease_while_there_is_a_leader() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         for _ in range(60):
             await asyncio.sleep(0.5)
@@ -51,7 +51,7 @@ def test_every_peer_holds_a_lease_the_leader_too_as_long_as_there_is_a_leader() 
         assert set(peers["a"].leader.seconds_since_contact()) == {"a", "b", "c"}
         assert not peers["b"].leader.seconds_since_contact()
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_failover_alone_ends_no_lease() -> None:
@@ -65,35 +65,35 @@ def test_a_failover_alone_ends_no_lease() -> None:
         assert all(peer.told == [("renewed", 1)] for peer in peers.values())
         assert not cluster.commands(NodeFailed)
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_peer_that_is_cut_off_loses_its_lease_then_counts_as_failed_and_comes_back() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
-        lone = peers["c"]
+        isolated = peers["c"]
         cluster.isolate("c")
-        cut_at = lone.clock.boot()
-        await until(lambda: lone.told == [("renewed", 1), ("lapsed", 1)])
-        assert lone.clock.boot() - cut_at <= limits.LEASE_SECONDS + 0.1
+        cut_at = isolated.clock.boot()
+        await until(lambda: isolated.told == [("renewed", 1), ("lapsed", 1)])
+        assert isolated.clock.boot() - cut_at <= limits.LEASE_SECONDS + 0.1
         assert not cluster.commands(NodeFailed)
         await until(lambda: cluster.commands(NodeFailed))
-        assert lone.clock.boot() >= lone.keeper.lease.end + limits.REVERT_BUDGET
+        assert isolated.clock.boot() >= isolated.keeper.lease.end + limits.REVERT_BUDGET
         assert cluster.commands(NodeFailed) == [NodeFailed(cluster.term, "c", 1)]
-        lone.log.stop_applying()
+        isolated.log.stop_applying()
         cluster.heal()
         await asyncio.sleep(3.0)
-        assert not lone.keeper.has_lease()  # it has not applied its own failure
+        assert not isolated.keeper.has_lease()  # The peer has not applied its own failure yet.
         assert not cluster.commands(NodeActive)
-        lone.log.go_on_applying()
-        await until(lone.keeper.has_lease)
-        assert lone.told[-1] == ("renewed", 2)
+        isolated.log.go_on_applying()
+        await until(isolated.keeper.has_lease)
+        assert isolated.told[-1] == ("renewed", 2)
         assert peers["a"].state().nodes["c"].status is NodeStatus.ACTIVE
         assert len(cluster.commands(NodeFailed)) == len(cluster.commands(NodeActive)) == 1
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_without_a_majority_every_lease_ends_and_nothing_is_said_to_have_failed() -> None:
+def test_without_a_majority_every_lease_ends_and_no_node_is_marked_as_failed() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         for peer in peers.values():
             peer.log.rounds = False
@@ -103,21 +103,21 @@ def test_without_a_majority_every_lease_ends_and_nothing_is_said_to_have_failed(
             peer.log.rounds = True
         await until(lambda: all(peer.told[-1] == ("renewed", 2) for peer in peers.values()), 1.0)
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_peer_that_stopped_applying_loses_its_lease() -> None:
-    """Schedule lease_apply: it sees the leader and gets its pongs, but would not see a halt."""
+    """The schedule `lease_apply`: the peer sees the leader and receives pongs, but would not see a halt."""
 
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         peers["c"].log.stop_applying()
-        peers["b"].unwell = ["disk nearly full"]  # something that is committed
+        peers["b"].unwell = ["disk nearly full"]  # This causes a command to be committed.
         await until(lambda: cluster.commands(NodeDegraded))
         await until(lambda: peers["c"].told[-1] == ("lapsed", 1), limits.LEASE_SECONDS + 0.6)
         peers["c"].log.go_on_applying()
         assert peers["c"].told[-1] == ("renewed", 2)
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_suspended_machine_knows_at_once_that_its_lease_is_over() -> None:
@@ -127,11 +127,11 @@ def test_a_suspended_machine_knows_at_once_that_its_lease_is_over() -> None:
         await until(lambda: ("renewed", 2) in peers["c"].told, 1.0)
         assert peers["c"].told == [("renewed", 1), ("lapsed", 1), ("renewed", 2)]
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_a_new_leader_answers_nobody_before_its_own_first_command_is_applied() -> None:
-    """Schedule own_entry: it may have its votes and its rounds before it knows what was committed."""
+def test_a_new_leader_sends_no_pong_before_its_own_first_command_is_applied() -> None:
+    """The schedule `own_entry`: a leader may have its votes and rounds before it knows what was committed."""
 
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         peers["b"].log.stop_applying()
@@ -143,22 +143,23 @@ def test_a_new_leader_answers_nobody_before_its_own_first_command_is_applied() -
         peers["b"].log.go_on_applying()
         await until(lambda: all(peer.keeper.has_lease() for peer in peers.values()), 1.0)
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_a_deposed_leader_says_nothing_more_in_its_term() -> None:
+def test_a_deposed_leader_marks_no_node_as_failed() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         cluster.isolate("c")
         await asyncio.sleep(5.0)
         cluster.elect("b")
         await until(lambda: cluster.commands(NodeFailed))
-        assert cluster.commands(NodeFailed) == [NodeFailed(2, "c", 1)]  # and not before the new leader had waited
+        # The failure comes from the new leader, after its own wait.
+        assert cluster.commands(NodeFailed) == [NodeFailed(2, "c", 1)]
         assert not peers["a"].leader.acting
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_a_peer_that_is_not_well_counts_as_degraded_and_keeps_its_lease() -> None:
+def test_an_unhealthy_peer_counts_as_degraded_and_keeps_its_lease() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         peers["c"].unwell = ["the proxy restarts"]
         await until(lambda: peers["a"].state().nodes["c"].status is NodeStatus.DEGRADED)
@@ -168,7 +169,7 @@ def test_a_peer_that_is_not_well_counts_as_degraded_and_keeps_its_lease() -> Non
         assert peers["c"].told == [("renewed", 1)]
         assert len(cluster.commands(NodeDegraded)) == 2
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_the_first_ping_follows_the_registration_and_a_change_of_the_leader_at_once() -> None:
@@ -178,12 +179,12 @@ def test_the_first_ping_follows_the_registration_and_a_change_of_the_leader_at_o
         await until(lambda: peers["c"].log.sent[-1][0] == "b")
         assert peers["c"].clock.boot() - elected_at < 0.05
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_an_unregistered_peer_does_not_ping() -> None:
     async def main() -> None:
-        async with running("a", "b") as (cluster, peers):
+        async with running_cluster("a", "b") as (cluster, peers):
             peers["b"].clean = False
             cluster.elect("a")
             await until(peers["a"].keeper.has_lease)
@@ -195,7 +196,7 @@ def test_an_unregistered_peer_does_not_ping() -> None:
     run_virtually(main)
 
 
-def test_an_answer_to_an_earlier_start_renews_nothing() -> None:
+def test_a_pong_for_another_incarnation_renews_nothing() -> None:
     async def scenario(cluster: LeaseCluster, peers: dict[str, LeasePeer]) -> None:
         keeper = peers["c"].keeper
         end = keeper.lease.end
@@ -206,19 +207,19 @@ def test_an_answer_to_an_earlier_start_renews_nothing() -> None:
         peers["c"].log._deliver("a", pong | {"incarnation": 1})
         assert keeper.lease.end > end
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_listener_that_fails_ends_the_peer() -> None:
-    class Failing:
+    class FailingListener:
         def on_renewed(self, end: float, epoch: int) -> None: ...
 
         def on_lapsed(self, epoch: int) -> None:
             raise RuntimeError("cannot revert")
 
     async def main() -> None:
-        async with running("a") as (cluster, peers):
-            peers["a"].keeper.add_listener(Failing())
+        async with running_cluster("a") as (cluster, peers):
+            peers["a"].keeper.add_listener(FailingListener())
             cluster.elect("a")
             await until(peers["a"].keeper.has_lease)
             peers["a"].log.rounds = False

@@ -1,4 +1,4 @@
-"""The leader finds what has taken the place of pods, as soon as there are as many as before."""
+"""Tests of `PodReplacementFinder`, which waits until there are as many pods as before."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 
-class Kubernetes:
-    """Has these pods."""
+class FakeKubernetes:
+    """A fake pod resolver that returns the pods in `running` after a delay."""
 
     running: tuple[Pod, ...] = ()
 
-    def __init__(self, takes: float = 0.1) -> None:
-        self.takes = takes
+    def __init__(self, delay: float = 0.1) -> None:
+        self.delay = delay
 
-    async def __call__(self, wanted: ResolvedOrchestration) -> ResolvedOrchestration:
+    async def __call__(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         running = self.running
-        await asyncio.sleep(self.takes)
+        await asyncio.sleep(self.delay)
         if not running:
             raise Refused("no pod of shop/app=web is running")
-        return replace(wanted, steps=tuple(replace(step, pods=running) for step in wanted.steps))
+        return replace(experiment, steps=tuple(replace(step, pods=running) for step in experiment.steps))
 
 
 async def end_runs(leader: LeasePeer, status: str, reason: str = "") -> None:
-    """All runs that are planned begin, and end so."""
+    """Start all planned runs and finish them with this status."""
     await until(lambda: any(run.status is RunStatus.PLANNED for run in leader.state().runs.values()))
     for run in [run for run in leader.state().runs.values() if run.status is RunStatus.PLANNED]:
         node = leader.state().nodes[run.node]
@@ -51,9 +51,9 @@ async def end_runs(leader: LeasePeer, status: str, reason: str = "") -> None:
 
 @asynccontextmanager
 async def both_pods_ended(
-    kubernetes: Kubernetes, status: str = "interrupted"
+    kubernetes: FakeKubernetes, status: str = "interrupted"
 ) -> AsyncIterator[tuple[LeaseCluster, LeasePeer]]:
-    """A cluster with a task of three steps whose two pods have just ended, and its leader a."""
+    """Yield a cluster and its leader `a`, with a task of three steps whose two pods have just ended."""
     cluster = LeaseCluster("a", "b", "c")
     peers = {name: LeasePeer(cluster, name, plan) for name in cluster.names}
     async with asyncio.TaskGroup() as group:
@@ -66,8 +66,8 @@ async def both_pods_ended(
         cluster.elect("a")
         await until(lambda: all(peer.registration.registered for peer in peers.values()))
         leader = peers["a"]
-        old = replace(pod_step("one", "a", "b"), retarget=True)
-        steps = [replace(old, name=name) for name in ("one", "two", "three")]
+        step_template = replace(pod_step("one", "a", "b"), retarget=True)
+        steps = [replace(step_template, name=name) for name in ("one", "two", "three")]
         await leader.this.write(SubmitTask("t", orchestration("parallel", *steps)))
         await end_runs(leader, status, TARGET_REPLACED if status == "interrupted" else "")
         yield cluster, leader
@@ -75,55 +75,55 @@ async def both_pods_ended(
             task.cancel()
 
 
-async def scenario(starts: int) -> tuple[float, tuple[Pod, ...]]:
-    """So many pods are started after 5 and 10 s: when the task has its pods, and which."""
-    kubernetes = Kubernetes()
+async def replace_pods(pod_count: int) -> tuple[float, tuple[Pod, ...]]:
+    """Start `pod_count` pods, 5 s apart. Return the seconds until the task has new pods, and those pods."""
+    kubernetes = FakeKubernetes()
     async with both_pods_ended(kubernetes) as (_, leader):
-        began = leader.clock.boot()
-        for number in range(starts):
+        started_at = leader.clock.boot()
+        for number in range(pod_count):
             await asyncio.sleep(5)
             assert not leader.state().tasks["t"].pods_refreshed_after_ms
             kubernetes.running = (*kubernetes.running, Pod("shop", f"new-{number}", f"uid-{number}", "web", "b"))
         await until(lambda: leader.state().tasks["t"].pods_refreshed_after_ms > 0, seconds=90)
-        return leader.clock.boot() - began, leader.state().tasks["t"].orchestration.steps[0].pods
+        return leader.clock.boot() - started_at, leader.state().tasks["t"].orchestration.steps[0].pods
 
 
-def test_it_waits_for_as_many_pods_as_there_were() -> None:
+def test_the_leader_waits_for_as_many_pods_as_there_were() -> None:
     async def main() -> None:
-        seconds, found = await scenario(2)
+        seconds, pods = await replace_pods(2)
         assert 10 <= seconds < 13
-        assert [pod.name for pod in found] == ["new-0", "new-1"]
+        assert [pod.name for pod in pods] == ["new-0", "new-1"]
 
     run_virtually(main)
 
 
-def test_after_a_minute_it_goes_on_with_those_that_there_are() -> None:
+def test_after_a_minute_the_leader_continues_with_the_available_pods() -> None:
     async def main() -> None:
-        seconds, found = await scenario(1)
+        seconds, pods = await replace_pods(1)
         assert 59 <= seconds < 63
-        assert [pod.name for pod in found] == ["new-0"]
+        assert [pod.name for pod in pods] == ["new-0"]
 
     run_virtually(main)
 
 
-def test_it_waits_only_once_for_pods_that_never_come() -> None:
+def test_the_leader_waits_only_once_for_pods_that_never_start() -> None:
     async def main() -> None:
-        kubernetes = Kubernetes()
+        kubernetes = FakeKubernetes()
         kubernetes.running = pod_step("new", "b").pods
         async with both_pods_ended(kubernetes, "succeeded") as (_, leader):
-            began = leader.clock.boot()
+            started_at = leader.clock.boot()
             await until(lambda: leader.state().tasks["t"].pods_refreshed_after_ms > 0, seconds=90)
-            assert 59 <= leader.clock.boot() - began < 63
+            assert 59 <= leader.clock.boot() - started_at < 63
             await end_runs(leader, "succeeded")
             await until(lambda: any(run.id.step == 2 for run in leader.state().runs.values()), seconds=90)
-            assert leader.clock.boot() - began < 66
+            assert leader.clock.boot() - started_at < 66
 
     run_virtually(main)
 
 
-def test_what_an_old_leader_has_found_does_not_count() -> None:
+def test_pods_found_by_a_deposed_leader_are_ignored() -> None:
     async def main() -> None:
-        kubernetes = Kubernetes(takes=5)
+        kubernetes = FakeKubernetes(delay=5)
         kubernetes.running = pod_step("new", "a", "b").pods
         async with both_pods_ended(kubernetes) as (cluster, _):
             await asyncio.sleep(2)

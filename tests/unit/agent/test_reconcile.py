@@ -1,4 +1,4 @@
-"""What a node decides to do for its runs: one table, and properties that hold for every view."""
+"""Tests of `reconcile`: a table of decisions, and properties that hold for every view."""
 
 from __future__ import annotations
 
@@ -58,8 +58,10 @@ def local(phase: LocalRunPhase, **fields: Any) -> LocalRun:
     return LocalRun(RUN, ("proxy:web",), frozenset({"latency"}), 30.0, fields.pop("lease_epoch", 1), phase, **fields)
 
 
-def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
-    state = ClusterState(nodes={"a": NODE}, tasks={"t": TASK}, runs={item.id: item for item in runs})
+def view(*runs: Run, local_run: LocalRun | None = None, **fields: Any) -> View:
+    state = ClusterState(
+        nodes={"a": NODE}, tasks={"t": TASK}, runs={replicated_run.id: replicated_run for replicated_run in runs}
+    )
     values: dict[str, Any] = {
         "node": "a",
         "incarnation": 7,
@@ -71,15 +73,15 @@ def view(*runs: Run, here: LocalRun | None = None, **fields: Any) -> View:
         "log_replayed": True,
         "earlier_faults_reverted": True,
         "executor_ready": True,
-        "local_runs": {} if here is None else {here.id: here},
+        "local_runs": {} if local_run is None else {local_run.id: local_run},
         **fields,
     }
     return View(**values)
 
 
-def halted(seen: View) -> View:
+def halted(node_view: View) -> View:
     record = HaltRecord("h", "because", "b", 0)
-    return dataclasses.replace(seen, state=replace(seen.state, halts={"h": record}))
+    return dataclasses.replace(node_view, state=replace(node_view.state, halts={"h": record}))
 
 
 PLANNED = run(RunStatus.PLANNED, incarnation=0)
@@ -87,11 +89,11 @@ GRANTED = run(RunStatus.GRANTED)
 ACTIVE = run(RunStatus.ACTIVE)
 CANCELLED = run(RunStatus.REVERTING, reason="cancelled")
 LOST = run(RunStatus.INTERRUPTED, reason="nodeFailed")
-ON = local(LocalRunPhase.ACTIVE, started_at=90.0)
-ONCE = local(LocalRunPhase.ACTIVE, started_at=90.0, irreversible=True)
-OFF = local(LocalRunPhase.REVERTED, status=RunStatus.SUCCEEDED, effects=EFFECT)
+LOCAL_ACTIVE = local(LocalRunPhase.ACTIVE, started_at=90.0)
+LOCAL_ONE_SHOT = local(LocalRunPhase.ACTIVE, started_at=90.0, irreversible=True)
+LOCAL_REVERTED = local(LocalRunPhase.REVERTED, status=RunStatus.SUCCEEDED, effects=EFFECT)
 INTERRUPTED = RunStatus.INTERRUPTED
-DONE = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
+REPORT_SUCCEEDED = ReportFinished(RUN, RunStatus.SUCCEEDED, "", EFFECT)
 
 TABLE: list[tuple[str, View, list[object]]] = [
     ("a planned run is asked for", view(PLANNED), [RequestRun(RUN)]),
@@ -150,7 +152,7 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ),
     (
         "what cannot be switched on again has failed",
-        view(ACTIVE, here=ON, early_end_reasons={str(RUN): "no"}),
+        view(ACTIVE, local_run=LOCAL_ACTIVE, early_end_reasons={str(RUN): "no"}),
         [Revert(RUN, RunStatus.FAILED, "no")],
     ),
     ("a grant waits for the executor", view(GRANTED, executor_ready=False), []),
@@ -164,80 +166,98 @@ TABLE: list[tuple[str, View, list[object]]] = [
     ),
     ("nor what is open in it", view(GRANTED, unfinished_runs=frozenset({str(RUN)})), []),
     ("nothing happens for a start that is not registered", view(GRANTED, registry_entry=None), []),
-    ("what is on is told", view(GRANTED, here=ON), [ReportActive(RUN)]),
-    ("once", view(ACTIVE, here=ON), []),
-    ("its time is over", view(ACTIVE, here=ON, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
-    ("also when its start was never told", view(GRANTED, here=ON, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
-    ("cancelled", view(CANCELLED, here=ON), [Revert(RUN, INTERRUPTED, "cancelled")]),
-    ("the lease has ended", view(ACTIVE, here=ON, lease_seconds_left=0.0), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
-    ("and a new one has begun", view(ACTIVE, here=ON, lease_epoch=2), [Revert(RUN, INTERRUPTED, "leaseEnded")]),
+    ("what is on is told", view(GRANTED, local_run=LOCAL_ACTIVE), [ReportActive(RUN)]),
+    ("once", view(ACTIVE, local_run=LOCAL_ACTIVE), []),
+    ("its time is over", view(ACTIVE, local_run=LOCAL_ACTIVE, now=120.0), [Revert(RUN, RunStatus.SUCCEEDED)]),
+    (
+        "also when its start was never told",
+        view(GRANTED, local_run=LOCAL_ACTIVE, now=120.0),
+        [Revert(RUN, RunStatus.SUCCEEDED)],
+    ),
+    ("cancelled", view(CANCELLED, local_run=LOCAL_ACTIVE), [Revert(RUN, INTERRUPTED, "cancelled")]),
+    (
+        "the lease has ended",
+        view(ACTIVE, local_run=LOCAL_ACTIVE, lease_seconds_left=0.0),
+        [Revert(RUN, INTERRUPTED, "leaseEnded")],
+    ),
+    (
+        "and a new one has begun",
+        view(ACTIVE, local_run=LOCAL_ACTIVE, lease_epoch=2),
+        [Revert(RUN, INTERRUPTED, "leaseEnded")],
+    ),
     (
         "also while the log is replayed",
-        view(ACTIVE, here=ON, lease_seconds_left=0.0, log_replayed=False),
+        view(ACTIVE, local_run=LOCAL_ACTIVE, lease_seconds_left=0.0, log_replayed=False),
         [Revert(RUN, INTERRUPTED, "leaseEnded")],
     ),
-    ("halted by the cluster", halted(view(ACTIVE, here=ON)), [Revert(RUN, INTERRUPTED, "halted")]),
-    ("halted here", view(ACTIVE, here=ON, halted=True), [Revert(RUN, INTERRUPTED, "halted")]),
-    ("stopping", view(ACTIVE, here=ON, stopping=True), [Revert(RUN, INTERRUPTED, "peerRestarted")]),
-    ("the cluster gave it up", view(LOST, here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
-    ("its task is gone", view(here=ON), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
+    ("halted by the cluster", halted(view(ACTIVE, local_run=LOCAL_ACTIVE)), [Revert(RUN, INTERRUPTED, "halted")]),
+    ("halted here", view(ACTIVE, local_run=LOCAL_ACTIVE, halted=True), [Revert(RUN, INTERRUPTED, "halted")]),
+    ("stopping", view(ACTIVE, local_run=LOCAL_ACTIVE, stopping=True), [Revert(RUN, INTERRUPTED, "peerRestarted")]),
+    ("the cluster gave it up", view(LOST, local_run=LOCAL_ACTIVE), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
+    ("its task is gone", view(local_run=LOCAL_ACTIVE), [Revert(RUN, INTERRUPTED, "nodeFailed")]),
     (
         "the reaper has reverted it",
-        view(ACTIVE, here=ON, reverted_runs={str(RUN): EFFECT}),
+        view(ACTIVE, local_run=LOCAL_ACTIVE, reverted_runs={str(RUN): EFFECT}),
         [Revert(RUN, INTERRUPTED, "leaseEnded")],
     ),
-    ("an injection under way is let be", view(CANCELLED, here=local(LocalRunPhase.STARTING)), []),
-    ("a revert under way is let be", view(CANCELLED, here=local(LocalRunPhase.REVERTING)), []),
+    ("an injection under way is let be", view(CANCELLED, local_run=local(LocalRunPhase.STARTING)), []),
+    ("a revert under way is let be", view(CANCELLED, local_run=local(LocalRunPhase.REVERTING)), []),
     (
         "one that does not work is told",
-        view(ACTIVE, here=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
+        view(ACTIVE, local_run=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
         [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")],
     ),
-    ("what is done once lasts until its targets are back", view(ACTIVE, here=ONCE), []),
-    ("is told like others", view(GRANTED, here=ONCE), [ReportActive(RUN)]),
+    ("what is done once lasts until its targets are back", view(ACTIVE, local_run=LOCAL_ONE_SHOT), []),
+    ("is told like others", view(GRANTED, local_run=LOCAL_ONE_SHOT), [ReportActive(RUN)]),
     (
         "is over then",
-        view(ACTIVE, here=ONCE, early_end_reasons={str(RUN): TARGET_RECOVERED}),
+        view(ACTIVE, local_run=LOCAL_ONE_SHOT, early_end_reasons={str(RUN): TARGET_RECOVERED}),
         [Revert(RUN, RunStatus.DONE)],
     ),
-    ("or after its time", view(ACTIVE, here=ONCE, now=120.0), [Revert(RUN, RunStatus.DONE)]),
-    ("needs no lease", view(ACTIVE, here=ONCE, lease_seconds_left=0.0, reverted_runs={str(RUN): ()}), []),
-    ("is done, whoever ends it", view(CANCELLED, here=ONCE), [Revert(RUN, RunStatus.DONE)]),
-    ("also by a halt", view(ACTIVE, here=ONCE, halted=True), [Revert(RUN, RunStatus.DONE)]),
+    ("or after its time", view(ACTIVE, local_run=LOCAL_ONE_SHOT, now=120.0), [Revert(RUN, RunStatus.DONE)]),
+    (
+        "needs no lease",
+        view(ACTIVE, local_run=LOCAL_ONE_SHOT, lease_seconds_left=0.0, reverted_runs={str(RUN): ()}),
+        [],
+    ),
+    ("is done, whoever ends it", view(CANCELLED, local_run=LOCAL_ONE_SHOT), [Revert(RUN, RunStatus.DONE)]),
+    ("also by a halt", view(ACTIVE, local_run=LOCAL_ONE_SHOT, halted=True), [Revert(RUN, RunStatus.DONE)]),
     (
         "but its end is not seen by a peer that stops",
-        view(ACTIVE, here=ONCE, stopping=True),
+        view(ACTIVE, local_run=LOCAL_ONE_SHOT, stopping=True),
         [Revert(RUN, INTERRUPTED, "peerRestarted")],
     ),
-    ("the end is told", view(ACTIVE, here=OFF), [DONE]),
-    ("for its effect also after the cluster ended it", view(LOST, here=OFF), [DONE]),
-    ("once", view(LOST, here=dataclasses.replace(OFF, end_reported=True)), [Forget(RUN)]),
-    ("and forgotten when it is known", view(replace(LOST, effects=EFFECT), here=OFF), [Forget(RUN)]),
-    ("or its task is gone", view(here=OFF), [Forget(RUN)]),
+    ("the end is told", view(ACTIVE, local_run=LOCAL_REVERTED), [REPORT_SUCCEEDED]),
+    ("for its effect also after the cluster ended it", view(LOST, local_run=LOCAL_REVERTED), [REPORT_SUCCEEDED]),
+    ("once", view(LOST, local_run=dataclasses.replace(LOCAL_REVERTED, end_reported=True)), [Forget(RUN)]),
+    ("and forgotten when it is known", view(replace(LOST, effects=EFFECT), local_run=LOCAL_REVERTED), [Forget(RUN)]),
+    ("or its task is gone", view(local_run=LOCAL_REVERTED), [Forget(RUN)]),
 ]
 
 
-@pytest.mark.parametrize(("seen", "wanted"), [row[1:] for row in TABLE], ids=[row[0] for row in TABLE])
-def test_decisions(seen: View, wanted: list[object]) -> None:
-    assert list(reconcile(seen).actions) == wanted
+@pytest.mark.parametrize(("node_view", "expected"), [row[1:] for row in TABLE], ids=[row[0] for row in TABLE])
+def test_decisions(node_view: View, expected: list[object]) -> None:
+    assert list(reconcile(node_view).actions) == expected
 
 
-def test_a_revert_that_works_at_last_is_told() -> None:
-    seen = view(here=OFF)
-    seen = dataclasses.replace(seen, state=replace(seen.state, unreverted_runs={RUN: run(RunStatus.REVERT_FAILED)}))
-    assert list(reconcile(seen).actions) == [DONE]
+def test_a_revert_that_finally_succeeds_is_reported() -> None:
+    node_view = view(local_run=LOCAL_REVERTED)
+    node_view = dataclasses.replace(
+        node_view, state=replace(node_view.state, unreverted_runs={RUN: run(RunStatus.REVERT_FAILED)})
+    )
+    assert list(reconcile(node_view).actions) == [REPORT_SUCCEEDED]
 
 
-def test_nothing_is_injected_into_a_target_that_something_else_may_still_be_on() -> None:
+def test_nothing_is_injected_into_a_target_that_may_still_have_another_fault() -> None:
     other = LocalRun(
         RUN._replace(task="older"), ("proxy:web",), frozenset({"latency"}), 1.0, 1, LocalRunPhase.REVERTING
     )
-    assert list(reconcile(view(GRANTED, here=other)).actions) == []
+    assert list(reconcile(view(GRANTED, local_run=other)).actions) == []
     other.phase = LocalRunPhase.STARTING
-    assert list(reconcile(view(GRANTED, here=other)).actions) == []
+    assert list(reconcile(view(GRANTED, local_run=other)).actions) == []
 
 
-def test_grants_of_a_lease_that_ended_between_two_looks_stay_over() -> None:
+def test_a_grant_stays_expired_if_its_lease_ended_between_two_passes() -> None:
     first = reconcile(view(GRANTED, executor_ready=False))
     assert first.grant_epochs == {RUN: 1}
     second = reconcile(view(GRANTED, executor_ready=False, grant_epochs=first.grant_epochs, lease_epoch=3))
@@ -246,7 +266,7 @@ def test_grants_of_a_lease_that_ended_between_two_looks_stay_over() -> None:
     assert Start(RUN) not in third.actions
 
 
-def test_an_offer_is_asked_for_after_a_delay_of_its_own() -> None:
+def test_an_offered_run_is_requested_after_a_delay_specific_to_the_node() -> None:
     offer = run(RunStatus.PLANNED, id=OFFER, node=ANY_NODE, incarnation=0)
     delay = offer_delay("a", OFFER)
     first = reconcile(view(offer))
@@ -265,13 +285,15 @@ def test_delays_differ_between_nodes_and_stay_within_their_bound() -> None:
     ("status", "asks"),
     [(RunStatus.ACTIVE, False), (RunStatus.SUCCEEDED, False), (RunStatus.INTERRUPTED, True), (RunStatus.FAILED, True)],
 )
-def test_a_node_takes_one_place_of_an_offered_step(status: RunStatus, asks: bool) -> None:
+def test_a_node_takes_only_one_run_of_an_offered_step(status: RunStatus, asks: bool) -> None:
     offer = run(RunStatus.PLANNED, id=OFFER._replace(attempt=2), node=ANY_NODE, incarnation=0)
-    mine = run(status, id=OFFER)
+    own_run = run(status, id=OFFER)
     types = frozenset({"latency"})
-    here = LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ACTIVE, started_at=99.0) if mine.live else None
-    seen = view(offer, mine, here=here, offered_at={offer.id: 0.0})
-    assert (RequestRun(offer.id) in reconcile(seen).actions) is asks
+    local_run = (
+        LocalRun(OFFER, ("proxy:web",), types, 30.0, 1, LocalRunPhase.ACTIVE, started_at=99.0) if own_run.live else None
+    )
+    node_view = view(offer, own_run, local_run=local_run, offered_at={offer.id: 0.0})
+    assert (RequestRun(offer.id) in reconcile(node_view).actions) is asks
 
 
 @pytest.mark.parametrize("node", [replace(NODE, drained=True), replace(NODE, status=NodeStatus.FAILED), None])
@@ -282,22 +304,22 @@ def test_a_node_that_may_have_no_new_runs_asks_for_none(node: Node | None) -> No
 @st.composite
 def views(draw: st.DrawFn) -> View:
     status = draw(st.sampled_from(RunStatus))
-    wanted = run(
+    replicated_run = run(
         status,
         incarnation=draw(st.sampled_from([0, 6, 7])),
         node=draw(st.sampled_from(["a", "b"])),
         reason=draw(st.sampled_from(["", "paused"])),
     )
-    here = local(
+    local_run = local(
         draw(st.sampled_from(LocalRunPhase)),
         lease_epoch=draw(st.integers(1, 2)),
         started_at=draw(st.sampled_from([60.0, 90.0])),
         stuck=draw(st.booleans()),
         status=RunStatus.SUCCEEDED,
     )
-    seen = view(
-        *([wanted] if draw(st.booleans()) else []),
-        here=here if draw(st.booleans()) else None,
+    node_view = view(
+        *([replicated_run] if draw(st.booleans()) else []),
+        local_run=local_run if draw(st.booleans()) else None,
         lease_epoch=draw(st.integers(0, 2)),
         lease_seconds_left=draw(st.sampled_from([0.0, 0.3, 2.0])),
         log_replayed=draw(st.booleans()),
@@ -309,40 +331,44 @@ def views(draw: st.DrawFn) -> View:
         unfinished_runs=draw(st.sampled_from([frozenset(), frozenset({str(RUN)})])),
         grant_epochs=draw(st.sampled_from([{}, {RUN: EXPIRED_EPOCH}, {RUN: 1}, {RUN: 2}])),
     )
-    return halted(seen) if draw(st.booleans()) else seen
+    return halted(node_view) if draw(st.booleans()) else node_view
 
 
 @given(views())
-def test_properties_of_every_decision(seen: View) -> None:
-    decision = reconcile(seen)
-    here = seen.local_runs.get(RUN)
-    touching = [action for action in decision.actions if isinstance(action, Start | Revert)]
-    assert len(touching) <= 1
-    if not seen.log_replayed:
+def test_properties_of_every_decision(node_view: View) -> None:
+    decision = reconcile(node_view)
+    local_run = node_view.local_runs.get(RUN)
+    fault_actions = [action for action in decision.actions if isinstance(action, Start | Revert)]
+    assert len(fault_actions) <= 1
+    if not node_view.log_replayed:
         assert all(isinstance(action, Revert) for action in decision.actions)
-    for action in touching:
+    for action in fault_actions:
         if isinstance(action, Start):
-            wanted = seen.state.runs[RUN]
-            assert (wanted.status, wanted.node, wanted.incarnation) == (RunStatus.GRANTED, "a", 7)
-            assert seen.has_lease
-            assert seen.earlier_faults_reverted
-            assert seen.executor_ready
-            assert not seen.halted
-            assert not seen.state.halted
-            assert not seen.stopping
-            assert here is None
-            assert seen.grant_epochs.get(RUN, seen.lease_epoch) == seen.lease_epoch
-            assert str(RUN) not in seen.reverted_runs
-            assert str(RUN) not in seen.unfinished_runs
+            replicated_run = node_view.state.runs[RUN]
+            assert (replicated_run.status, replicated_run.node, replicated_run.incarnation) == (
+                RunStatus.GRANTED,
+                "a",
+                7,
+            )
+            assert node_view.has_lease
+            assert node_view.earlier_faults_reverted
+            assert node_view.executor_ready
+            assert not node_view.halted
+            assert not node_view.state.halted
+            assert not node_view.stopping
+            assert local_run is None
+            assert node_view.grant_epochs.get(RUN, node_view.lease_epoch) == node_view.lease_epoch
+            assert str(RUN) not in node_view.reverted_runs
+            assert str(RUN) not in node_view.unfinished_runs
     if (
-        here is not None
-        and here.phase is LocalRunPhase.ACTIVE
-        and (not seen.has_lease or here.lease_epoch != seen.lease_epoch)
+        local_run is not None
+        and local_run.phase is LocalRunPhase.ACTIVE
+        and (not node_view.has_lease or local_run.lease_epoch != node_view.lease_epoch)
     ):
-        assert any(isinstance(action, Revert) for action in touching)
+        assert any(isinstance(action, Revert) for action in fault_actions)
     for action in decision.actions:
-        if isinstance(action, ReportFinished) and here is None:
-            assert seen.earlier_faults_reverted
-            assert str(RUN) not in seen.unfinished_runs
-        if isinstance(action, Forget | ReportFinished) and here is not None:
-            assert here.phase is LocalRunPhase.REVERTED or here.stuck
+        if isinstance(action, ReportFinished) and local_run is None:
+            assert node_view.earlier_faults_reverted
+            assert str(RUN) not in node_view.unfinished_runs
+        if isinstance(action, Forget | ReportFinished) and local_run is not None:
+            assert local_run.phase is LocalRunPhase.REVERTED or local_run.stuck

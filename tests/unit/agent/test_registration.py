@@ -1,4 +1,4 @@
-"""Registration: when it is asked for, that it is asked for once, and what ends it."""
+"""Tests of a peer's registration: when it is proposed, that it is proposed once, and what makes it fail."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
 
-def play(scenario: Callable[[LeaseCluster, LeasePeer], Awaitable[None]], **attributes: object) -> None:
-    """Runs a scenario beside the registration of one peer, which has these attributes; nobody leads at first."""
+def run_scenario(scenario: Callable[[LeaseCluster, LeasePeer], Awaitable[None]], **attributes: object) -> None:
+    """Run a scenario while a peer with these attributes registers. There is no leader at first."""
 
     async def main() -> None:
         cluster = LeaseCluster("a", "b")
@@ -30,7 +30,7 @@ def play(scenario: Callable[[LeaseCluster, LeasePeer], Awaitable[None]], **attri
     run_virtually(main)
 
 
-def test_it_registers_this_start_of_the_peer_once_somebody_leads() -> None:
+def test_a_peer_registers_its_incarnation_once_there_is_a_leader() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         await asyncio.sleep(1.0)
         assert not peer.log.proposals
@@ -39,11 +39,11 @@ def test_it_registers_this_start_of_the_peer_once_somebody_leads() -> None:
         assert peer.registration.registered
         assert cluster.commands(RegisterNode) == [peer.describe()]
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_it_waits_until_the_last_start_is_reverted() -> None:
-    """Schedule reap_owner: registering says that the faults of the last incarnation are off."""
+def test_registration_waits_until_the_faults_of_the_previous_incarnation_are_reverted() -> None:
+    """The schedule `reap_owner`: registering declares that the previous incarnation's faults are reverted."""
 
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
@@ -52,10 +52,10 @@ def test_it_waits_until_the_last_start_is_reverted() -> None:
         peer.clean = True
         await until(lambda: peer.registration.registered, 1.0)
 
-    play(scenario, clean=False)
+    run_scenario(scenario, clean=False)
 
 
-def test_it_repeats_with_the_same_request_id_until_there_is_an_answer() -> None:
+def test_registration_is_retried_with_the_same_request_id() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         peer.log.lose_answers = 3
         cluster.elect("b")
@@ -63,7 +63,7 @@ def test_it_repeats_with_the_same_request_id_until_there_is_an_answer() -> None:
         assert len(peer.log.proposals) == 4
         assert set(peer.log.proposals) == {"a:1:1"}
 
-    play(scenario)
+    run_scenario(scenario)
 
 
 def test_a_name_that_another_data_directory_has_is_fatal() -> None:
@@ -76,11 +76,11 @@ def test_a_name_that_another_data_directory_has_is_fatal() -> None:
         await second.registration.run()
 
     with pytest.raises(ExceptionGroup) as raised:
-        play(scenario)
+        run_scenario(scenario)
     assert raised.group_contains(Conflict, match="taken")
 
 
-def test_a_change_of_the_proxies_is_told_once() -> None:
+def test_a_change_of_the_proxies_is_reported_once() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
@@ -94,10 +94,10 @@ def test_a_change_of_the_proxies_is_told_once() -> None:
         await asyncio.sleep(1.0)
         assert cluster.commands(UpdateProxies) == [UpdateProxies("a", 1, ["orders", "payments"])]
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_proxies_that_change_while_an_answer_is_awaited_are_told_afterwards() -> None:
+def test_proxies_that_change_during_registration_are_reported_afterwards() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         peer.log.lose_answers = 1
         cluster.elect("b")
@@ -108,10 +108,10 @@ def test_proxies_that_change_while_an_answer_is_awaited_are_told_afterwards() ->
         assert peer.state().nodes["a"].proxies == ("orders",)
         assert peer.log.proposals == ["a:1:1", "a:1:1", "a:1:2"]
 
-    play(scenario)
+    run_scenario(scenario)
 
 
-def test_a_node_that_was_removed_goes_on() -> None:
+def test_a_removed_node_survives_a_refused_proxy_update() -> None:
     async def scenario(cluster: LeaseCluster, peer: LeasePeer) -> None:
         cluster.elect("b")
         await peer.registration.wait()
@@ -123,4 +123,4 @@ def test_a_node_that_was_removed_goes_on() -> None:
         await asyncio.sleep(1.0)
         assert len(cluster.commands(UpdateProxies)) == 1
 
-    play(scenario)
+    run_scenario(scenario)

@@ -1,4 +1,4 @@
-"""The analyst as a real process, from main's side: started on use, asked, frozen, replaced, never in the way."""
+"""Tests of the analyst process as the main process sees it: lazy start, queries, replacement and priority."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ START = 1_700_000_000.0 // 3600 * 3600
 
 @pytest.fixture
 async def analyst(tmp_path: Path) -> AsyncIterator[AnalystProcess]:
-    """An analyst that is not wanted yet."""
+    """An analyst whose process has not been started yet."""
     process = AnalystProcess(tmp_path, "node-1", SystemClock())
     running = asyncio.create_task(process.run())
     yield process
@@ -50,13 +50,13 @@ async def analyst(tmp_path: Path) -> AsyncIterator[AnalystProcess]:
         await running
 
 
-def cell(clock: SystemClock) -> TrafficUpdate:
+def traffic_update(clock: SystemClock) -> TrafficUpdate:
     return TrafficUpdate(TrafficBucket(int(clock.wall()), counts={"type": {"request": (10, 0)}}).encode())
 
 
 async def metrics(analyst: AnalystProcess) -> list[str]:
-    found: list[str] = json.loads(await analyst.query("metrics", timeout=60.0))["metrics"]
-    return found
+    names: list[str] = json.loads(await analyst.query("metrics", timeout=60.0))["metrics"]
+    return names
 
 
 async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
@@ -79,30 +79,32 @@ async def test_a_frozen_analyst_is_replaced_and_its_successor_answers(
         os.kill(pid, 0)
 
 
-async def test_it_stands_back_only_while_nobody_waits_for_an_answer(analyst: AnalystProcess) -> None:
-    """On a busy machine it would else get too little to answer in time, though that is when it is asked."""
+async def test_the_analyst_has_low_priority_only_while_no_query_is_pending(analyst: AnalystProcess) -> None:
+    """Otherwise, on a busy machine, which is when it is queried, it would get too little CPU to answer in time."""
     await analyst.query("metrics", timeout=60.0)
     pid = analyst.pid
-    own = os.nice(0)
+    own_niceness = os.nice(0)
     assert pid is not None
 
     def niceness() -> tuple[int, int]:
         group = Path(f"/proc/{pid}/autogroup")
-        return os.getpriority(os.PRIO_PROCESS, pid) - own, int(group.read_text().split()[-1]) if group.exists() else 0
+        return os.getpriority(os.PRIO_PROCESS, pid) - own_niceness, int(
+            group.read_text().split()[-1]
+        ) if group.exists() else 0
 
     privileged = os.geteuid() == 0
-    back = min(NICENESS, 19 - own) if privileged else 1
-    await until(lambda: niceness()[0] == back)
+    idle_niceness = min(NICENESS, 19 - own_niceness) if privileged else 1
+    await until(lambda: niceness()[0] == idle_niceness)
     os.kill(pid, signal.SIGSTOP)
-    asked = asyncio.create_task(analyst.query("metrics", timeout=60.0))
+    query = asyncio.create_task(analyst.query("metrics", timeout=60.0))
     await until(lambda: niceness() == (0 if privileged else 1, 0))
     os.kill(pid, signal.SIGCONT)
-    await asked
-    await until(lambda: niceness()[0] == back)
+    await query
+    await until(lambda: niceness()[0] == idle_niceness)
 
 
-async def test_it_is_told_and_asked_and_refuses_what_makes_no_sense(analyst: AnalystProcess) -> None:
-    analyst.send(cell(SystemClock()))
+async def test_the_analyst_records_traffic_answers_queries_and_refuses_invalid_ones(analyst: AnalystProcess) -> None:
+    analyst.send(traffic_update(SystemClock()))
     assert 'requests{node="node-1"}' in await metrics(analyst)
     with pytest.raises(NotFound, match="expected one of anomalies"):
         await analyst.query("nonsense")
@@ -112,150 +114,157 @@ async def test_it_is_told_and_asked_and_refuses_what_makes_no_sense(analyst: Ana
         await analyst.query("metrics", timeout=0)
 
 
-async def test_what_waits_for_it_is_bounded_and_what_is_dropped_is_counted(tmp_path: Path) -> None:
-    analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # nothing runs it
+async def test_the_queues_are_bounded_and_dropped_messages_are_counted(tmp_path: Path) -> None:
+    analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # It is never started.
     for _ in range(limits.MAX_ANALYST_QUEUE + 5):
-        analyst.send(cell(SystemClock()))
+        analyst.send(traffic_update(SystemClock()))
     assert analyst.dropped == 5
-    asked = [asyncio.create_task(analyst.query("metrics", timeout=0.5)) for _ in range(limits.MAX_ANALYST_QUERIES)]
+    queries = [asyncio.create_task(analyst.query("metrics", timeout=0.5)) for _ in range(limits.MAX_ANALYST_QUERIES)]
     await asyncio.sleep(0)
     with pytest.raises(Busy, match=f"{limits.MAX_ANALYST_QUERIES} requests"):
         await analyst.query("metrics")
-    assert all(isinstance(end, AnalystUnavailable) for end in await asyncio.gather(*asked, return_exceptions=True))
+    assert all(
+        isinstance(outcome, AnalystUnavailable) for outcome in await asyncio.gather(*queries, return_exceptions=True)
+    )
 
 
-def test_a_question_that_nobody_waits_for_is_not_answered(tmp_path: Path) -> None:
+def test_an_expired_query_is_not_answered(tmp_path: Path) -> None:
     clock = SystemClock()
-    desk = AnalystService(tmp_path, "node-1", clock)
-    assert desk.handle_message(Query(1, clock.boot() - 1, "metrics", {})) is None
-    assert desk.handle_message(Query(1, clock.boot() + 60, "metrics", {})) is not None
+    service = AnalystService(tmp_path, "node-1", clock)
+    assert service.handle_message(Query(1, clock.boot() - 1, "metrics", {})) is None
+    assert service.handle_message(Query(1, clock.boot() + 60, "metrics", {})) is not None
 
 
-def go_on(desk: AnalystService, clock: FakeClock, minutes: int, *, error: bool = False) -> AnalystReport:
-    """Fifty requests a minute; the last report."""
+def record_minutes(service: AnalystService, clock: FakeClock, minutes: int, *, error: bool = False) -> AnalystReport:
+    """Record fifty requests a minute for `minutes`, and return the report at the end."""
     for _ in range(minutes * 2):
-        desk.handle_message(
+        service.handle_message(
             TrafficUpdate(TrafficBucket(int(clock.now), counts={"type": {"request": (25, 25 * error)}}).encode())
         )
         clock.now += 30.0
-    return desk.tick()
+    return service.tick()
 
 
-def found(analyst: FakeAnalyst) -> list[dict[str, Any]]:
-    told: list[dict[str, Any]] = json.loads(analyst.answer("anomalies", since=0.0))["anomalies"]
-    return told
+def anomalies_of(analyst: FakeAnalyst) -> list[dict[str, Any]]:
+    anomalies: list[dict[str, Any]] = json.loads(analyst.answer("anomalies", since=0.0))["anomalies"]
+    return anomalies
 
 
-def test_what_a_fault_explains_is_expected_after_a_restart_too(tmp_path: Path) -> None:
+def test_anomalies_explained_by_a_fault_stay_expected_after_a_restart(tmp_path: Path) -> None:
     clock = FakeClock(START)
     analyst = FakeAnalyst(tmp_path, "node-1", clock)
-    go_on(analyst.desk, clock, 40)
+    record_minutes(analyst.desk, clock, 40)
     analyst.desk.handle_message(FaultUpdate((KnownFault("run", clock.now - 5.0, nodes=frozenset({"node-1"})),)))
-    go_on(analyst.desk, clock, 4, error=True)
-    before = found(analyst)
+    record_minutes(analyst.desk, clock, 4, error=True)
+    before = anomalies_of(analyst)
     assert before
-    assert all(one["explainedBy"] == ["run"] and one["expected"] for one in before)
+    assert all(anomaly["explainedBy"] == ["run"] and anomaly["expected"] for anomaly in before)
     analyst.desk.save()
-    again = FakeAnalyst(tmp_path, "node-1", clock)
-    assert {one["id"]: one["expected"] for one in found(again)} == {one["id"]: True for one in before}
+    restarted = FakeAnalyst(tmp_path, "node-1", clock)
+    assert {anomaly["id"]: anomaly["expected"] for anomaly in anomalies_of(restarted)} == {
+        anomaly["id"]: True for anomaly in before
+    }
 
 
-def test_what_a_clock_leaps_over_is_no_silence(tmp_path: Path) -> None:
+def test_a_clock_jump_is_not_mistaken_for_missing_traffic(tmp_path: Path) -> None:
     clock = FakeClock(START)
     analyst = FakeAnalyst(tmp_path, "node-1", clock)
-    assert go_on(analyst.desk, clock, 24 * 60 + 30).max_severity == 0.0
-    clock.now += 7200.0  # the machine slept
-    assert go_on(analyst.desk, clock, 10).max_severity == 0.0
-    assert found(analyst) == []
-    for _ in range(20):  # but nothing in a time in which it was there is
+    assert record_minutes(analyst.desk, clock, 24 * 60 + 30).max_severity == 0.0
+    clock.now += 7200.0  # The machine was suspended.
+    assert record_minutes(analyst.desk, clock, 10).max_severity == 0.0
+    assert anomalies_of(analyst) == []
+    for _ in range(20):  # A period without traffic while the analyst is running does count.
         clock.now += 30.0
         analyst.desk.tick()
-    assert [one["type"] for one in found(analyst)][:1] == ["unexpected_quiet"]
+    assert [anomaly["type"] for anomaly in anomalies_of(analyst)][:1] == ["unexpected_quiet"]
 
 
-def test_a_sum_that_fails_does_not_end_the_recording(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_computation_does_not_end_the_recording(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = FakeClock(START)
-    desk = AnalystService(tmp_path, "node-1", clock)
-    before = go_on(desk, clock, 2)
+    service = AnalystService(tmp_path, "node-1", clock)
+    before = record_minutes(service, clock, 2)
     with monkeypatch.context() as patch:
-        patch.setattr(desk._engine, "max_severity", lambda **_: 1 / 0)
-        assert go_on(desk, clock, 1) is before
+        patch.setattr(service._engine, "max_severity", lambda **_: 1 / 0)
+        assert record_minutes(service, clock, 1) is before
     assert (tmp_path / "recording").exists()
-    assert go_on(desk, clock, 1) is not before
+    assert record_minutes(service, clock, 1) is not before
 
 
-async def test_an_analyst_that_is_new_hears_which_faults_are_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """And what main could not hand on is counted as not recorded."""
+async def test_a_new_analyst_is_sent_the_active_faults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In addition, data that the main process could not forward is counted as dropped."""
     monkeypatch.setattr(limits, "BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "node-1", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
     proxy.dropped_buckets = 3
     health = NodeHealth("node-1", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    recorder = AnalyticsFeed(analyst, health, proxy, "node-1")
+    feed = AnalyticsFeed(analyst, health, proxy, "node-1")
     for run in ("one", "two"):
         data = {"from": "granted", "to": "active"}
-        recorder.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="node-1", run=run, data=data))
+        feed.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="node-1", run=run, data=data))
     data = {"from": "active", "to": "succeeded"}
-    recorder.on_event(Event(2, 0, EventType.RUN_STATUS, 9_000, node="node-1", run="two", data=data))
-    one, two = (KnownFault(run, 5.0, nodes=frozenset({"node-1"})) for run in ("one", "two"))
-    assert faults_told(analyst) == [FaultUpdate((one,)), FaultUpdate((two,)), FaultUpdate((replace(two, end=9.0),))]
-    running = asyncio.create_task(recorder.run())
+    feed.on_event(Event(2, 0, EventType.RUN_STATUS, 9_000, node="node-1", run="two", data=data))
+    first_fault, second_fault = (KnownFault(run, 5.0, nodes=frozenset({"node-1"})) for run in ("one", "two"))
+    assert queued_fault_updates(analyst) == [
+        FaultUpdate((first_fault,)),
+        FaultUpdate((second_fault,)),
+        FaultUpdate((replace(second_fault, end=9.0),)),
+    ]
+    running = asyncio.create_task(feed.run())
     try:
-        for pid, dropped in ((7, 0), (8, 0), (8, 1)):  # of one that is started, of its successor, of what that missed
+        # The cases are a new analyst, its successor, and a dropped message.
+        for pid, dropped in ((7, 0), (8, 0), (8, 1)):
             analyst.pid = pid
             analyst.dropped = dropped
             async with asyncio.timeout(10):
                 await analyst._has_messages.wait()
-            assert faults_told(analyst) == [FaultUpdate((one,), complete=True)]
+            assert queued_fault_updates(analyst) == [FaultUpdate((first_fault,), complete=True)]
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
-    assert recorder.dropped == 3 + 1
+    assert feed.dropped == 3 + 1
 
 
-def faults_told(analyst: AnalystProcess) -> list[FaultUpdate]:
-    """What waits for an analyst that nothing runs, of faults."""
-    waiting: list[Any] = []
-    hear = frame_receiver(FROM_MAIN, waiting.append, limits.MAX_ANALYST_MESSAGE_BYTES)
+def queued_fault_updates(analyst: AnalystProcess) -> list[FaultUpdate]:
+    """Drain the queue of an analyst that is not running, and return the fault updates in it."""
+    messages: list[Any] = []
+    receive = frame_receiver(FROM_MAIN, messages.append, limits.MAX_ANALYST_MESSAGE_BYTES)
     while analyst._queue:
-        hear(analyst._queue.popleft())
+        receive(analyst._queue.popleft())
     analyst._has_messages.clear()
-    return [message for message in waiting if isinstance(message, FaultUpdate)]
+    return [message for message in messages if isinstance(message, FaultUpdate)]
 
 
-def test_a_fault_whose_end_was_missed_is_not_on_forever(tmp_path: Path) -> None:
+def test_a_fault_whose_end_was_missed_is_ended_by_a_complete_update(tmp_path: Path) -> None:
     clock = FakeClock(START)
-    desk = AnalystService(tmp_path, "node-1", clock)
+    service = AnalystService(tmp_path, "node-1", clock)
     began = clock.now
-    one, two = (KnownFault(name, began) for name in ("one", "two"))
-    desk.handle_message(FaultUpdate((one, two)))
+    first_fault, second_fault = (KnownFault(name, began) for name in ("one", "two"))
+    service.handle_message(FaultUpdate((first_fault, second_fault)))
     clock.now += 60.0
-    desk.handle_message(FaultUpdate((two,), complete=True))
-    assert {fault.id: fault.end for fault in desk._analytics.faults} == {"one": began + 60.0, "two": None}
+    service.handle_message(FaultUpdate((second_fault,), complete=True))
+    assert {fault.id: fault.end for fault in service._analytics.faults} == {"one": began + 60.0, "two": None}
 
 
 def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
-    told: list[Any] = []
-    hear = frame_receiver(TO_MAIN, told.append, limits.MAX_ANALYST_MESSAGE_BYTES)
-    hear(encode_reply(QueryResult(7, b"[1.5]")))
-    hear(encode_reply(QueryResult(7, bytes(limits.MAX_ANALYST_MESSAGE_BYTES))))
-    answer, refused = told
+    replies: list[Any] = []
+    receive = frame_receiver(TO_MAIN, replies.append, limits.MAX_ANALYST_MESSAGE_BYTES)
+    receive(encode_reply(QueryResult(7, b"[1.5]")))
+    receive(encode_reply(QueryResult(7, bytes(limits.MAX_ANALYST_MESSAGE_BYTES))))
+    answer, refused = replies
     assert answer == QueryResult(7, b"[1.5]")
     assert (refused.number, refused.code) == (7, "usage")
     assert "use a shorter time range" in refused.message
 
 
-async def test_a_question_that_is_too_large_is_refused(tmp_path: Path) -> None:
-    analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # nothing runs it
+async def test_a_query_that_is_too_large_is_refused(tmp_path: Path) -> None:
+    analyst = AnalystProcess(tmp_path, "node-1", SystemClock())  # It is never started.
     half = {"node-2": bytes(limits.MAX_FANOUT_BYTES)}
     with pytest.raises(TooLarge, match="'together' is too large"):
         await analyst.query("together", answers=[half, half])
 
 
-def test_it_stands_back_before_it_imports_numbers() -> None:
+def test_the_analyst_lowers_its_priority_before_it_imports_numpy() -> None:
     code = """
 import sys
 from raftchaos.analytics.analyst import __main__ as analyst
@@ -267,8 +276,8 @@ try:
 except OSError:
     print(10)
 """
-    done = subprocess.run(
+    process_result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60, start_new_session=True
     )
     niceness = min(19, os.nice(0) + NICENESS)
-    assert done.stdout.split() == ["False", str(niceness), str(NICENESS)]
+    assert process_result.stdout.split() == ["False", str(niceness), str(NICENESS)]

@@ -148,10 +148,10 @@ def test_jitter_moves_no_reading_into_another_step(step: float | None, first_del
 
 def test_months_and_a_slow_clock_have_only_their_real_gaps() -> None:
     months = np.arange("2000-01", "2020-01", dtype="datetime64[M]").astype("datetime64[s]").astype(np.float64)
-    kept = np.r_[0:100, 160:240]
+    present = np.r_[0:100, 160:240]
     for times in (months, 60.4 * np.arange(240)):
-        series = resample(times[kept].tolist(), kept.tolist())
-        assert np.flatnonzero(np.isfinite(series.values)).tolist() == kept.tolist()
+        series = resample(times[present].tolist(), present.tolist())
+        assert np.flatnonzero(np.isfinite(series.values)).tolist() == present.tolist()
 
 
 @pytest.mark.parametrize("period", [288, 200])

@@ -1,4 +1,4 @@
-"""The detector of any metric: what it finds, what leaves it silent, and that it never looks ahead."""
+"""Tests of the generic anomaly detector: what it detects, what it ignores, and that it never looks ahead."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from raftchaos.analytics.anomalies.windows import DAY, SeasonalMedian, SortedWin
 STEP = 300.0
 
 
-def scores(values: list[float], recipe: DetectorConfig | None = None) -> list[float]:
-    detector = Detector(recipe)
+def scores(values: list[float], config: DetectorConfig | None = None) -> list[float]:
+    detector = Detector(config)
     return [detector.update(STEP * row, value) for row, value in enumerate(values)]
 
 
 def daily(days: int, seed: int = 1) -> np.ndarray:
-    """A metric with a daily rhythm and noise, a reading every five minutes."""
+    """Return a metric with a daily season and noise, with one reading every five minutes."""
     rows = np.arange(days * 288)
     return 100 + 30 * np.sin(2 * np.pi * rows / 288) + np.random.default_rng(seed).normal(0, 3, len(rows))
 
@@ -40,12 +40,12 @@ def test_quiet_series_raise_few_alarms() -> None:
     assert sum(score >= ALARM_SCORE for score in scores(daily(5).tolist())) <= 3
 
 
-def test_a_constant_series_and_ten_readings_have_score_nought() -> None:
+def test_a_constant_series_and_ten_readings_score_zero() -> None:
     assert set(scores([5.0] * 500)) == {0.0}
     assert set(scores([float(value) for value in range(10)])) == {0.0}
 
 
-def test_missing_readings_have_score_nought_and_change_nothing() -> None:
+def test_missing_readings_score_zero_and_change_nothing() -> None:
     values = daily(3).tolist()
     detector = Detector()
     with_gaps = []
@@ -69,17 +69,17 @@ def test_no_alarm_follows_another_too_soon() -> None:
     st.lists(st.floats(allow_nan=True, allow_infinity=True), min_size=1, max_size=40),
     st.integers(min_value=0, max_value=160),
 )
-def test_the_scores_of_a_beginning_are_the_beginning_of_the_scores(pattern: list[float], cut: int) -> None:
+def test_scores_do_not_depend_on_later_readings(pattern: list[float], cut: int) -> None:
     values = (pattern * 200)[:160]
-    whole = scores(values, DetectorConfig(history_size=120))
-    assert scores(values[:cut], DetectorConfig(history_size=120)) == whole[:cut]
-    assert all(0.0 <= score <= 1.0 for score in whole)
+    all_scores = scores(values, DetectorConfig(history_size=120))
+    assert scores(values[:cut], DetectorConfig(history_size=120)) == all_scores[:cut]
+    assert all(0.0 <= score <= 1.0 for score in all_scores)
 
 
 def test_memory_is_bounded() -> None:
-    recipe = DetectorConfig(history_size=200)
-    short = Detector(recipe)
-    long = Detector(recipe)
+    config = DetectorConfig(history_size=200)
+    short = Detector(config)
+    long = Detector(config)
     rng = np.random.default_rng(5)
     for row, value in enumerate(rng.normal(size=3000)):
         if row < 1500:
@@ -92,11 +92,11 @@ def test_memory_is_bounded() -> None:
 
 @settings(max_examples=50, deadline=None)
 @given(st.lists(st.integers(min_value=-9, max_value=9), max_size=60), st.integers(min_value=1, max_value=20))
-def test_ordered_keeps_the_last_numbers_sorted(numbers: list[int], most: int) -> None:
-    kept = SortedWindow(most)
+def test_a_sorted_window_keeps_the_latest_numbers_sorted(numbers: list[int], capacity: int) -> None:
+    window = SortedWindow(capacity)
     for number in numbers:
-        kept.add(number)
-    assert list(kept.values) == sorted(numbers[-most:])
+        window.add(number)
+    assert list(window.values) == sorted(numbers[-capacity:])
 
 
 def test_the_surprise_of_a_tail_is_near_the_true_one() -> None:
@@ -104,13 +104,13 @@ def test_the_surprise_of_a_tail_is_near_the_true_one() -> None:
     surprise = TailSurprise()
     for value in rng.exponential(size=20_000):
         surprise(value)
-    for true in (1.0, 2.0, 3.0, 5.0):
-        assert abs(surprise.score(true * math.log(10)) - true) < 0.25 * true
+    for true_surprise in (1.0, 2.0, 3.0, 5.0):
+        assert abs(surprise.score(true_surprise * math.log(10)) - true_surprise) < 0.25 * true_surprise
     assert surprise.score(1e9) == MAX_SURPRISE
     assert surprise.score(-1.0) == 0.0
 
 
-def test_the_usual_reading_is_that_of_the_time_of_day() -> None:
+def test_the_expected_reading_depends_on_the_time_of_day() -> None:
     season = SeasonalMedian(DAY, 24, 10)
     for row in range(24 * 8):
         season.learn(row * 3600.0, float(row % 24))

@@ -1,4 +1,4 @@
-"""The engine over a recording: what docs/analytics.md prints, and that each part says what is true of known data."""
+"""Tests of the analytics engine on recordings with known properties, and of the example in docs/analytics.md."""
 
 from __future__ import annotations
 
@@ -16,11 +16,14 @@ from raftchaos.errors import NotFound, UsageError
 
 START = 1_700_000_000 // 3600 * 3600
 BURSTS = np.repeat([0.0, 20.0, 40.0, 59.0], 15)
-"""When sixty requests of a minute come, for what looks at whole minutes: recording takes its time for each second."""
+"""The offsets of sixty requests within a minute, for tests that only need whole minutes.
+
+The requests come in bursts because recording takes time for each distinct second.
+"""
 
 
 def recorded(minutes: int, *, seed: int = 1, analytics: ChaosAnalytics | None = None, begin: int = 0) -> ChaosAnalytics:
-    """Some fifty requests a minute of /cart, one in a hundred fails."""
+    """Return a recording of about fifty requests a minute to /cart, of which one in a hundred fails."""
     analytics = analytics or ChaosAnalytics()
     generator = np.random.default_rng([seed, begin])
     for minute in range(begin, begin + minutes):
@@ -35,8 +38,8 @@ def recorded(minutes: int, *, seed: int = 1, analytics: ChaosAnalytics | None = 
     return analytics
 
 
-def fail(analytics: ChaosAnalytics, begin: int, minutes: int) -> None:
-    """Every request fails."""
+def record_failures(analytics: ChaosAnalytics, begin: int, minutes: int) -> None:
+    """Record minutes in which every request fails."""
     for minute in range(begin, begin + minutes):
         at = START + 60 * minute + np.arange(0.0, 60.0)
         analytics.record_events(at, "request", endpoint="/cart", latency_ms=40.0, error=True)
@@ -47,13 +50,13 @@ def test_the_example_of_the_documentation_runs(capsys: pytest.CaptureFixture[str
     text = (Path(__file__).parents[3] / "docs" / "analytics.md").read_text(encoding="utf-8")
     (code,) = re.findall(r"^## From Python\n.*?```python\n(.*?)```", text, re.MULTILINE | re.DOTALL)
     exec(compile(code, "analytics.md", "exec"), {})
-    told = capsys.readouterr().out
-    assert "high_error_rate error_ratio 1.00" in told
-    assert "total_events never changed" in told
-    assert 0 <= float(told.split()[-1]) <= 100
+    output = capsys.readouterr().out
+    assert "high_error_rate error_ratio 1.00" in output
+    assert "total_events never changed" in output
+    assert 0 <= float(output.split()[-1]) <= 100
 
 
-def test_a_quiet_recording_is_well_and_has_no_anomalies() -> None:
+def test_a_quiet_recording_is_healthy_and_has_no_anomalies() -> None:
     engine = AdvancedAnalyticsEngine(recorded(120))
     assert engine.get_anomalies(START) == []
     health = engine.calculate_health_score()
@@ -69,18 +72,18 @@ def test_failing_requests_are_an_anomaly_and_cost_health() -> None:
     analytics = recorded(60)
     engine = AdvancedAnalyticsEngine(analytics, node="node-1")
     assert engine.get_anomalies(START) == []
-    fail(analytics, 60, 3)
-    found = engine.get_anomalies(START)
-    assert {one.metric for one in found if one.type == "high_error_rate"} == {
+    record_failures(analytics, 60, 3)
+    anomalies = engine.get_anomalies(START)
+    assert {anomaly.metric for anomaly in anomalies if anomaly.type == "high_error_rate"} == {
         "error_ratio",
         'error_ratio{endpoint="/cart"}',
     }
-    assert all(one.node == "node-1" and not one.expected for one in found)
+    assert all(anomaly.node == "node-1" and not anomaly.expected for anomaly in anomalies)
     health = engine.calculate_health_score()
     assert health is not None
     assert health.score is not None
     assert health.score < 60
-    assert [one.id for one in engine.get_anomalies(START)] == [one.id for one in found]
+    assert [anomaly.id for anomaly in engine.get_anomalies(START)] == [anomaly.id for anomaly in anomalies]
 
 
 def test_the_health_of_errors_is_the_share_of_requests_not_of_minutes() -> None:
@@ -93,35 +96,35 @@ def test_the_health_of_errors_is_the_share_of_requests_not_of_minutes() -> None:
     assert {factor.component: factor.value for factor in health.factors}["errors"] == pytest.approx(0.001)
 
 
-def test_what_a_fault_explains_is_expected() -> None:
+def test_anomalies_explained_by_a_fault_are_expected() -> None:
     analytics = recorded(60)
     engine = AdvancedAnalyticsEngine(analytics, node="node-1")
     engine.register_faults([KnownFault("t/1/0/node-1/1", START + 3590.0, None, frozenset({"node-1"}))])
-    fail(analytics, 60, 3)
-    found = engine.get_anomalies(START)
-    assert found
-    assert all(one.expected and one.explained_by == ("t/1/0/node-1/1",) for one in found)
+    record_failures(analytics, 60, 3)
+    anomalies = engine.get_anomalies(START)
+    assert anomalies
+    assert all(anomaly.expected and anomaly.explained_by == ("t/1/0/node-1/1",) for anomaly in anomalies)
     assert engine.max_severity() > 0.5
     assert engine.max_severity(expected=False) == 0.0
 
 
-def test_insights_come_due_and_say_how_right_they_were() -> None:
+def test_insights_are_scored_when_they_come_due() -> None:
     analytics = recorded(35)
     engine = AdvancedAnalyticsEngine(analytics)
-    made = engine.generate_insights()
-    assert {one.metric for one in made} == {"total_events", "error_ratio", "latency_p95"}
+    insights = engine.generate_insights()
+    assert {insight.metric for insight in insights} == {"total_events", "error_ratio", "latency_p95"}
     assert "cpu_percent" in engine.failures
-    assert all(one.actual is None for one in engine.insights())
+    assert all(insight.actual is None for insight in engine.insights())
     recorded(32, analytics=analytics, begin=35)
-    due = {one.metric: one for one in engine.insights()}
+    due = {insight.metric: insight for insight in engine.insights()}
     assert due["total_events"].actual is not None
     assert due["total_events"].error_ratio is not None
     assert engine.forecast("total_events", 5).expected[0].at >= START + 60 * 66
 
 
-def test_impact() -> None:
+def test_the_impact_of_an_outage_is_measured() -> None:
     analytics = recorded(40)
-    fail(analytics, 40, 10)
+    record_failures(analytics, 40, 10)
     recorded(10, analytics=analytics, begin=51)
     engine = AdvancedAnalyticsEngine(analytics)
     (effect,) = engine.impact(START + 2400, START + 3000, ["error_ratio"])
@@ -131,34 +134,36 @@ def test_impact() -> None:
 
 
 @pytest.mark.parametrize("begin", range(300, 310))
-def test_the_impact_of_a_short_fault_does_not_hang_on_when_it_began(begin: int) -> None:
-    """A step in which it was on for a moment only says nothing of it, nor of the time before."""
+def test_the_impact_of_a_short_fault_does_not_depend_on_when_it_began(begin: int) -> None:
+    """A time step that the fault covers only briefly represents neither the fault nor the baseline."""
     analytics = ChaosAnalytics()
     for second in range(400):
-        latency, asked = (350.0, 2) if begin <= second < begin + 21 else (50.0, 5)
-        analytics.record_events(START + second + np.arange(asked) / asked, "request", latency_ms=latency)
+        latency, request_count = (350.0, 2) if begin <= second < begin + 21 else (50.0, 5)
+        analytics.record_events(
+            START + second + np.arange(request_count) / request_count, "request", latency_ms=latency
+        )
     (effect,) = AdvancedAnalyticsEngine(analytics).impact(START + begin, START + begin + 21, ["latency_p95"])
     assert effect.effect.value == pytest.approx(300, rel=0.05)
 
 
-@pytest.mark.parametrize("told", ["by the recording", "by the cluster"])
-def test_an_impact_is_not_told_against_the_time_of_another_fault(told: str) -> None:
-    """An outage a few minutes before would make a slow service look quick."""
+@pytest.mark.parametrize("fault_source", ["by the recording", "by the cluster"])
+def test_the_baseline_of_an_impact_excludes_other_faults(fault_source: str) -> None:
+    """An outage a few minutes earlier would make a slow service look fast."""
     analytics = ChaosAnalytics()
     for second in range(1200):
-        slow = 350.0 if 900 <= second < 930 else 5000.0 if 600 <= second < 800 else 50.0
-        analytics.record_events(START + second + np.arange(4) / 4, "request", latency_ms=slow)
+        latency = 350.0 if 900 <= second < 930 else 5000.0 if 600 <= second < 800 else 50.0
+        analytics.record_events(START + second + np.arange(4) / 4, "request", latency_ms=latency)
     engine = AdvancedAnalyticsEngine(analytics)
     outage = (START + 600.0, START + 800.0)
-    own = (START + 900.0, START + 930.0)
-    if told == "by the recording":
-        engine.register_faults([KnownFault("a", *outage), KnownFault("b", *own)])
-    (effect,) = engine.impact(*own, ["latency_p95"], [outage, own])
+    own_fault = (START + 900.0, START + 930.0)
+    if fault_source == "by the recording":
+        engine.register_faults([KnownFault("a", *outage), KnownFault("b", *own_fault)])
+    (effect,) = engine.impact(*own_fault, ["latency_p95"], [outage, own_fault])
     assert effect.effect.value == pytest.approx(300, rel=0.05)
     assert effect.lasting is not None
     assert effect.lasting.value == pytest.approx(0, abs=5)
-    everything = [(START - 10.0, START + 899.0)]
-    assert engine.impact(*own, ["latency_p95"], everything) == [], "there was no time without a fault"
+    whole_baseline = [(START - 10.0, START + 899.0)]
+    assert engine.impact(*own_fault, ["latency_p95"], whole_baseline) == [], "there was no time without a fault"
 
 
 def test_a_recorded_metric_is_decomposed_in_whole_minutes() -> None:
@@ -178,23 +183,23 @@ def test_the_latest_components_leave_out_a_metric_whose_readings_have_stopped() 
     assert set(AdvancedAnalyticsEngine(analytics).latest_components()) == {"total_events"}
 
 
-def test_a_forecast_does_not_expect_the_fault_of_before() -> None:
+def test_a_forecast_ignores_a_past_fault() -> None:
     analytics = ChaosAnalytics()
     generator = np.random.default_rng(4)
     for minute in range(180):
-        slow = 100.0 if 120 <= minute < 150 else 1.0
-        latencies = 50 * slow * generator.lognormal(0, 0.2, 60)
+        slowdown = 100.0 if 120 <= minute < 150 else 1.0
+        latencies = 50 * slowdown * generator.lognormal(0, 0.2, 60)
         analytics.record_events(START + 60 * minute + BURSTS, "request", latency_ms=latencies)
     engine = AdvancedAnalyticsEngine(analytics)
     engine.register_faults([KnownFault("a", START + 120 * 60, START + 150 * 60)])
-    foretold = engine.forecast("latency_p95", 10)
-    assert all(40 < point.value < 100 for point in foretold.expected)
-    assert max(point.high95 for point in foretold.expected) < 200
+    forecast = engine.forecast("latency_p95", 10)
+    assert all(40 < point.value < 100 for point in forecast.expected)
+    assert max(point.high95 for point in forecast.expected) < 200
 
 
 @pytest.mark.parametrize(("faults", "minutes"), [((90, None), 95), ((90, 94), 95), ((40, 80), 90)])
 def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], minutes: int) -> None:
-    """It would go on with the fault, or between 0 and anything."""
+    """The forecast would either continue the fault or have a uselessly wide interval."""
     analytics = ChaosAnalytics()
     for minute in range(minutes):
         latency = 5000.0 if faults[0] <= minute < (faults[1] or minutes) else 50.0
@@ -208,17 +213,17 @@ def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], mi
     assert engine.generate_insights() == []
 
 
-def test_a_service_that_answers_nobody_has_no_health() -> None:
+def test_a_service_that_never_responds_has_a_health_score_of_zero() -> None:
     analytics = ChaosAnalytics()
     analytics.record_events(START + np.arange(1800.0), "request", latency_ms=50.0)
     for second in range(1800, 2400):
         analytics.record_reading(START + second, oldest_request_seconds=second - 1800.0)
-    found = AdvancedAnalyticsEngine(analytics).calculate_health_score()
-    assert found is not None
-    assert found.score == 0
+    health = AdvancedAnalyticsEngine(analytics).calculate_health_score()
+    assert health is not None
+    assert health.score == 0
 
 
-def test_what_is_usual_is_told_from_the_time_without_faults() -> None:
+def test_the_usual_latency_excludes_periods_with_faults() -> None:
     analytics = ChaosAnalytics()
     for minute in range(60):
         latency = 500.0 if 15 <= minute < 50 else 50.0
@@ -228,9 +233,9 @@ def test_what_is_usual_is_told_from_the_time_without_faults() -> None:
     assert engine.usual_latency() == pytest.approx(50, rel=0.02)
 
 
-def test_what_is_more_than_an_hour_ago_is_seen_in_minutes() -> None:
+def test_data_older_than_an_hour_is_analyzed_in_minutes() -> None:
     analytics = recorded(40)
-    fail(analytics, 40, 10)
+    record_failures(analytics, 40, 10)
     recorded(55, analytics=analytics, begin=51)
     engine = AdvancedAnalyticsEngine(analytics)
     (effect,) = engine.impact(START + 2400, START + 3000, ["error_ratio"])
@@ -240,14 +245,14 @@ def test_what_is_more_than_an_hour_ago_is_seen_in_minutes() -> None:
     assert (trend.readings, trend.direction) == (30, "stable")
 
 
-def test_a_range_that_begins_long_before_the_recording_is_not_told_in_days() -> None:
+def test_a_range_that_begins_long_before_the_recording_keeps_a_fine_resolution() -> None:
     engine = AdvancedAnalyticsEngine(recorded(65))
     assert engine.analyze_trend("total_events", 0, START + 3900).readings == 65
     assert len(engine.series("total_events", 0, START + 3900).values) == 65
 
 
 @pytest.mark.parametrize("since", [datetime(2026, 1, 1, tzinfo=UTC), START * 1000.0, float("nan"), None, "2026-01-01"])
-def test_what_is_no_time_is_refused_and_finds_not_nothing(since: Any) -> None:
+def test_an_invalid_timestamp_is_refused(since: Any) -> None:
     engine = AdvancedAnalyticsEngine(recorded(1))
     with pytest.raises(UsageError, match="expected seconds since the epoch"):
         engine.get_anomalies(since)
@@ -255,7 +260,7 @@ def test_what_is_no_time_is_refused_and_finds_not_nothing(since: Any) -> None:
         engine.analyze_trend("total_events", since, START + 60)
 
 
-def test_bad_questions_are_answered_with_what_is_known() -> None:
+def test_invalid_queries_are_refused_with_an_explanation() -> None:
     engine = AdvancedAnalyticsEngine(recorded(5))
     with pytest.raises(NotFound, match="expected one of total_events"):
         engine.analyze_trend("nonsense", START, START + 60)
@@ -265,7 +270,7 @@ def test_bad_questions_are_answered_with_what_is_known() -> None:
         engine.forecast("total_events")
 
 
-def test_an_empty_recording_has_no_health_and_nothing_to_say() -> None:
+def test_an_empty_recording_has_no_health_anomalies_or_insights() -> None:
     engine = AdvancedAnalyticsEngine(ChaosAnalytics())
     assert engine.calculate_health_score() is None
     assert engine.get_anomalies(0.0) == []
@@ -273,8 +278,8 @@ def test_an_empty_recording_has_no_health_and_nothing_to_say() -> None:
     assert engine.insights() == []
 
 
-def test_a_clock_that_leaps_forgets_no_fault() -> None:
-    """What it has done would seem to have no reason."""
+def test_a_clock_jump_discards_no_fault() -> None:
+    """Otherwise the effects of the forgotten fault would appear unexplained."""
     analytics = recorded(5)
     engine = AdvancedAnalyticsEngine(analytics)
     engine.register_faults([KnownFault("t/1/0/node-1/1", START + 10.0, START + 70.0)])

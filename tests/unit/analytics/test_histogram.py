@@ -1,4 +1,4 @@
-"""The log histogram: within 1 % of the true quantile, exact merges, one packed form that is checked."""
+"""Tests of the log histogram: quantiles within 1 %, exact merges, and a validated packed form."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from raftchaos.core.stats.histogram import (
 from raftchaos.errors import DataCorrupt, UsageError
 
 VALUES = st.floats(min_value=MIN_VALUE * 1.0001, max_value=MAX_VALUE)
-MANY = st.lists(VALUES, min_size=1, max_size=200)
+VALUE_LISTS = st.lists(VALUES, min_size=1, max_size=200)
 COUNTS = st.dictionaries(st.integers(0, BUCKET_COUNT - 1), st.integers(1, 2**40), max_size=50)
 
 
@@ -31,21 +31,21 @@ def histogram(values: np.ndarray) -> np.ndarray:
 
 
 def filled(values: list[float]) -> LogHistogram:
-    counted = LogHistogram()
+    log_histogram = LogHistogram()
     for value in values:
-        counted.add(value)
-    return counted
+        log_histogram.add(value)
+    return log_histogram
 
 
-@given(MANY, st.sampled_from([0.0, 0.01, 0.5, 0.9, 0.95, 0.99, 0.999, 1.0]))
+@given(VALUE_LISTS, st.sampled_from([0.0, 0.01, 0.5, 0.9, 0.95, 0.99, 0.999, 1.0]))
 def test_a_quantile_is_within_one_percent_of_the_true_one(values: list[float], q: float) -> None:
-    true = sorted(values)[quantile_rank(q, len(values)) - 1]
-    bound = RELATIVE_ERROR * true * (1 + 1e-9)
-    assert abs(filled(values).quantile(q) - true) <= bound
-    assert abs(quantile(histogram(np.array(values)), q) - true) <= bound
+    true_quantile = sorted(values)[quantile_rank(q, len(values)) - 1]
+    bound = RELATIVE_ERROR * true_quantile * (1 + 1e-9)
+    assert abs(filled(values).quantile(q) - true_quantile) <= bound
+    assert abs(quantile(histogram(np.array(values)), q) - true_quantile) <= bound
 
 
-@given(MANY, MANY, MANY)
+@given(VALUE_LISTS, VALUE_LISTS, VALUE_LISTS)
 def test_merging_is_adding(first: list[float], second: list[float], third: list[float]) -> None:
     merged = filled(second)
     merged.merge(filled(third))
@@ -53,19 +53,19 @@ def test_merging_is_adding(first: list[float], second: list[float], third: list[
     assert merged.counts == filled(first + second + third).counts
 
 
-@given(MANY)
+@given(VALUE_LISTS)
 def test_numpy_counts_as_the_dict_does(values: list[float]) -> None:
     assert (
         np.abs(bucket_indices(np.array(values)) - [bucket_index(value) for value in values]).max() <= 1
-    )  # a rounding apart
+    )  # Rounding may shift a value by one bucket.
     assert histogram(np.array(values)).sum() == len(values)
 
 
-def test_what_is_out_of_range_is_counted_at_its_ends() -> None:
-    counted = filled([0.0, -1.0, MIN_VALUE, 1e300, math.inf])
-    assert counted.counts == {0: 3, BUCKET_COUNT - 1: 2}
-    assert counted.quantile(0) == 0.0
-    assert counted.quantile(1) == pytest.approx(MAX_VALUE, rel=RELATIVE_ERROR)
+def test_values_out_of_range_are_counted_in_the_outermost_buckets() -> None:
+    log_histogram = filled([0.0, -1.0, MIN_VALUE, 1e300, math.inf])
+    assert log_histogram.counts == {0: 3, BUCKET_COUNT - 1: 2}
+    assert log_histogram.quantile(0) == 0.0
+    assert log_histogram.quantile(1) == pytest.approx(MAX_VALUE, rel=RELATIVE_ERROR)
     assert bucket_indices(np.array([0.0, -1.0, MIN_VALUE, 1e300, math.inf])).tolist() == [
         0,
         0,
@@ -96,37 +96,37 @@ def test_the_packed_form_holds_everything(counts: dict[int, int]) -> None:
         [1, 1] * BUCKET_COUNT + [1, 1],
     ],
 )
-def test_what_is_no_packed_form_is_refused(data: object) -> None:
+def test_an_invalid_packed_form_is_refused(data: object) -> None:
     with pytest.raises(UsageError, match="histogram"):
         LogHistogram.unpack(data)
 
 
 @settings(max_examples=20)
 @given(st.lists(COUNTS, max_size=21))
-def test_many_histograms_are_packed_into_one_blob(many: list[dict[int, int]]) -> None:
+def test_many_histograms_are_packed_into_one_blob(all_counts: list[dict[int, int]]) -> None:
     parts = [
         SparseHistogram(
             owner,
             np.array(sorted(counts), dtype=np.int64),
             np.array([counts[b] for b in sorted(counts)], dtype=np.int64),
         )
-        for owner, counts in enumerate(many)
+        for owner, counts in enumerate(all_counts)
     ]
-    again = unpack(pack(parts))
-    assert [part.owner for part in again] == list(range(len(many)))
-    assert [dict(zip(part.buckets.tolist(), part.counts.tolist(), strict=True)) for part in again] == many
+    unpacked = unpack(pack(parts))
+    assert [part.owner for part in unpacked] == list(range(len(all_counts)))
+    assert [dict(zip(part.buckets.tolist(), part.counts.tolist(), strict=True)) for part in unpacked] == all_counts
 
 
 @given(st.binary(max_size=100))
-def test_bytes_that_are_no_blob_are_told(data: bytes) -> None:
+def test_an_invalid_blob_is_refused(data: bytes) -> None:
     with pytest.raises(DataCorrupt):
         unpack(data)
 
 
-def test_a_compact_form_is_added_as_the_histogram_itself() -> None:
-    one = LogHistogram({0: 1, 5: 2})
-    two = LogHistogram({5: 1, 900: 3})
-    one.merge_packed(two.pack())
-    assert one.counts == {0: 1, 5: 3, 900: 3}
+def test_merging_a_packed_form_equals_merging_the_histogram() -> None:
+    target = LogHistogram({0: 1, 5: 2})
+    source = LogHistogram({5: 1, 900: 3})
+    target.merge_packed(source.pack())
+    assert target.counts == {0: 1, 5: 3, 900: 3}
     with pytest.raises(UsageError):
-        one.merge_packed([BUCKET_COUNT, 1])
+        target.merge_packed([BUCKET_COUNT, 1])

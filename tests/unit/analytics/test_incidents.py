@@ -1,4 +1,4 @@
-"""Incidents: one finding from its opening to its close, expected where faults explain all of it."""
+"""Tests of `IncidentTracker`: the life cycle of an incident, and when faults explain it."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def test_an_incident_is_opened_updated_and_closed_once() -> None:
 
 def test_other_metrics_nodes_and_services_have_incidents_of_their_own() -> None:
     incidents = IncidentTracker()
-    places = [("events", "a", ""), ("events", "b", ""), ("errors", "a", ""), ("events", "a", "web")]
-    for metric, node, service in places:
+    sources = [("events", "a", ""), ("events", "b", ""), ("errors", "a", ""), ("events", "a", "web")]
+    for metric, node, service in sources:
         incidents.observe(signal(0, metric=metric), node=node, service=service)
-    assert len({one.id for one in incidents.since(0)}) == 4
+    assert len({incident.id for incident in incidents.since(0)}) == 4
 
 
 def test_a_signal_after_the_close_opens_another() -> None:
@@ -68,13 +68,13 @@ def test_a_signal_after_the_close_opens_another() -> None:
         (KnownFault("f", 0, 200, services=frozenset({"db"})), False),
     ],
 )
-def test_a_fault_that_is_on_there_explains_it(fault: KnownFault, expected: bool) -> None:
-    found = IncidentTracker().observe(signal(100), [fault], node="n1", service="web")[0]
-    assert found.expected is expected
-    assert found.explained_by == (("f",) if expected else ())
+def test_a_fault_active_at_the_same_time_and_place_explains_an_incident(fault: KnownFault, expected: bool) -> None:
+    anomaly = IncidentTracker().observe(signal(100), [fault], node="n1", service="web")[0]
+    assert anomaly.expected is expected
+    assert anomaly.explained_by == (("f",) if expected else ())
 
 
-def test_what_outlasts_its_fault_is_unexpected_and_comes_first() -> None:
+def test_an_incident_that_outlasts_its_fault_is_unexpected_and_listed_first() -> None:
     incidents = IncidentTracker()
     fault = KnownFault("f", 0, 100)
     assert incidents.observe(signal(60), [fault])[0].expected
@@ -82,13 +82,13 @@ def test_what_outlasts_its_fault_is_unexpected_and_comes_first() -> None:
     later = incidents.observe(signal(101 + AFTERMATH_SECONDS), [fault])[0]
     assert not later.expected
     assert later.explained_by == ("f",)
-    assert [one.metric for one in incidents.since(0)] == ["events", "other"]
+    assert [incident.metric for incident in incidents.since(0)] == ["events", "other"]
 
 
 def test_a_cascade_is_explained_by_a_fault_of_any_service_on_its_path() -> None:
-    found = Signal(AnomalyType.CASCADING_FAILURE, "errors", 10, 0.6, {}, affected=("db", "api", "web"))
+    cascade = Signal(AnomalyType.CASCADING_FAILURE, "errors", 10, 0.6, {}, affected=("db", "api", "web"))
     fault = KnownFault("f", 0, None, services=frozenset({"db"}))
-    assert IncidentTracker().observe(found, [fault])[0].expected
+    assert IncidentTracker().observe(cascade, [fault])[0].expected
 
 
 def test_the_number_of_incidents_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,17 +97,17 @@ def test_the_number_of_incidents_is_bounded(monkeypatch: pytest.MonkeyPatch) -> 
     incidents = IncidentTracker()
     for number in range(9):
         incidents.observe(signal(number, metric=f"m{number}"))
-    assert sorted(one.metric for one in incidents.since(0)) == ["m4", "m5", "m6", "m7", "m8"]
+    assert sorted(incident.metric for incident in incidents.since(0)) == ["m4", "m5", "m6", "m7", "m8"]
 
 
-def test_a_finding_is_camel_case_and_comes_back() -> None:
-    found = IncidentTracker().observe(signal(100))[0]
-    data = json.loads(msgspec.json.encode(found))
+def test_an_anomaly_round_trips_through_camel_case_json() -> None:
+    anomaly = IncidentTracker().observe(signal(100))[0]
+    data = json.loads(msgspec.json.encode(anomaly))
     assert data["openedAt"] == 100
     assert data["closedAt"] is None
     assert data["explainedBy"] == []
-    assert from_plain(data, Anomaly) == found
+    assert from_plain(data, Anomaly) == anomaly
 
 
-def test_severity_is_the_part_of_the_usual_that_is_lost() -> None:
+def test_severity_grows_with_the_ratio_to_the_usual_value() -> None:
     assert [ratio_severity(ratio) for ratio in (0.0, 1.0, 2.0, 4.0)] == [0.0, 0.0, 0.5, 0.75]

@@ -1,4 +1,4 @@
-"""Recording: what goes in comes out of the bucket of its time, whatever the order, the clock, the number of names."""
+"""Tests of the recording: events land in the right time bucket, whatever their order, the clock or their names."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from raftchaos.errors import NotFound, RaftchaosError, UsageError
 from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000
-KEPT = {1: 3600, 60: 2880, 300: 2016, 3600: 720, 86_400: 366}
+RING_SIZE_BY_STEP = {1: 3600, 60: 2880, 300: 2016, 3600: 720, 86_400: 366}
 
 
 EVENTS = st.lists(
@@ -43,50 +43,50 @@ EVENTS = st.lists(
 @settings(max_examples=25, deadline=None)
 @given(EVENTS, st.integers(1, 60))
 def test_rings_hold_what_a_plain_dict_does(events: list[tuple[int, str, str, bool]], batch: int) -> None:
-    """The present rises with the newest event; whatever is kept then, at any resolution, is exact."""
+    """The present advances with the newest event. All data that is retained then is exact at every resolution."""
     analytics = ChaosAnalytics()
-    model: dict[int, Counter[int]] = {step: Counter() for step in KEPT}
+    model: dict[int, Counter[int]] = {step: Counter() for step in RING_SIZE_BY_STEP}
     newest = 0
     for begin in range(0, len(events), batch):
-        part = events[begin : begin + batch]
-        at, types, endpoints, errors = zip(*part, strict=True)
+        chunk = events[begin : begin + batch]
+        at, types, endpoints, errors = zip(*chunk, strict=True)
         analytics.record_events(at, types, endpoint=endpoints, error=errors)
         for when in sorted(at):
             newest = max(newest, when)
-            for step, size in KEPT.items():
+            for step, size in RING_SIZE_BY_STEP.items():
                 if when // step > newest // step - size:
                     model[step][when // step] += 1
-    for step, size in KEPT.items():
+    for step, size in RING_SIZE_BY_STEP.items():
         first = newest // step - size + 1
         series = analytics.series("total_events", first * step, newest + 1, step)
-        assert np.nan_to_num(series.values).tolist() == [model[step][first + place] for place in range(size)]
+        assert np.nan_to_num(series.values).tolist() == [model[step][first + offset] for offset in range(size)]
     days = analytics.counts(newest - 366 * 86_400, newest + 1, 86_400)
-    kept = [event for event in events if event[0] // 86_400 > newest // 86_400 - 366]
-    if all(event in kept for event in events):
+    retained = [event for event in events if event[0] // 86_400 > newest // 86_400 - 366]
+    if all(event in retained for event in events):
         assert days.get("endpoint", {}) == Counter(endpoint for _, _, endpoint, _ in events if endpoint)
         assert days["type"] == Counter(kind for _, kind, _, _ in events)
 
 
-def test_one_by_one_in_batches_and_in_cells_is_the_same() -> None:
-    chance = random.Random(5)
+def test_single_events_batches_and_buckets_give_the_same_series() -> None:
+    rng = random.Random(5)
     rows = [
         (
-            T0 + chance.random() * 60,
-            chance.choice(["/a", "/b", ""]),
-            chance.choice([200, 503]),
-            chance.expovariate(0.1),
+            T0 + rng.random() * 60,
+            rng.choice(["/a", "/b", ""]),
+            rng.choice([200, 503]),
+            rng.expovariate(0.1),
         )
         for _ in range(500)
     ]
     single = ChaosAnalytics()
     batched = ChaosAnalytics()
-    celled = ChaosAnalytics()
+    from_buckets = ChaosAnalytics()
     for at, endpoint, status, latency in rows:
         single.record_event("request", at=at, endpoint=endpoint, status=status, latency_ms=latency)
     at, endpoint, status, latency = zip(*rows, strict=True)
     batched.record_events(at, "request", endpoint=endpoint, status=status, latency_ms=latency)
-    for cell in batched.traffic_buckets(T0, T0 + 60, 1):
-        celled.record_bucket(TrafficBucket.decode(cell.encode()))
+    for bucket in batched.traffic_buckets(T0, T0 + 60, 1):
+        from_buckets.record_bucket(TrafficBucket.decode(bucket.encode()))
     for metric in (
         "requests",
         "errors",
@@ -97,22 +97,26 @@ def test_one_by_one_in_batches_and_in_cells_is_the_same() -> None:
     ):
         expected = single.series(metric, T0, T0 + 60, 20).values
         assert np.array_equal(expected, batched.series(metric, T0, T0 + 60, 20).values, equal_nan=True), metric
-        assert np.array_equal(expected, celled.series(metric, T0, T0 + 60, 20).values, equal_nan=True), metric
-    true = np.quantile([row[3] for row in rows], 0.95, method="inverted_cdf")
-    assert single.series("latency_p95", T0 - T0 % 3600, T0 + 60, 3600).values[0] == pytest.approx(true, rel=0.011)
+        assert np.array_equal(expected, from_buckets.series(metric, T0, T0 + 60, 20).values, equal_nan=True), metric
+    true_quantile = np.quantile([row[3] for row in rows], 0.95, method="inverted_cdf")
+    assert single.series("latency_p95", T0 - T0 % 3600, T0 + 60, 3600).values[0] == pytest.approx(
+        true_quantile, rel=0.011
+    )
 
 
-def test_cells_of_two_peers_merge_exactly() -> None:
-    whole, first, second, merged = (ChaosAnalytics() for _ in range(4))
-    for place in range(200):
-        for analytics in (whole, first if place % 3 else second):
-            failed = place % 7 == 0
-            analytics.record_event("request", at=T0 + place, endpoint="/a", latency_ms=1.0 + place, error=failed)
+def test_buckets_of_two_peers_merge_exactly() -> None:
+    combined, first, second, merged = (ChaosAnalytics() for _ in range(4))
+    for second_index in range(200):
+        for analytics in (combined, first if second_index % 3 else second):
+            failed = second_index % 7 == 0
+            analytics.record_event(
+                "request", at=T0 + second_index, endpoint="/a", latency_ms=1.0 + second_index, error=failed
+            )
     for analytics in (first, second):
-        for cell in analytics.traffic_buckets(T0, T0 + 200, 60):
-            merged.record_bucket(cell)
+        for bucket in analytics.traffic_buckets(T0, T0 + 200, 60):
+            merged.record_bucket(bucket)
     for metric in ("total_events", "errors", "latency_p99", 'latency_p50{endpoint="/a"}'):
-        expected = whole.series(metric, T0, T0 + 200, 60).values
+        expected = combined.series(metric, T0, T0 + 200, 60).values
         assert np.array_equal(merged.series(metric, T0, T0 + 200, 60).values, expected), metric
 
 
@@ -130,7 +134,7 @@ def test_quiet_is_zero_and_unknown_is_a_gap() -> None:
     assert np.isnan(analytics.series("error_ratio", T0 + 1, T0 + 5, 1).values).all()
 
 
-def test_steps_of_the_clock_leave_nothing_behind() -> None:
+def test_clock_steps_do_not_corrupt_the_recording() -> None:
     clock = FakeClock(T0)
     analytics = ChaosAnalytics(clock)
 
@@ -140,7 +144,7 @@ def test_steps_of_the_clock_leave_nothing_behind() -> None:
     for _ in range(3600):
         second_of_traffic()
         clock.now += 1
-    clock.now += 365 * 86_400  # a year forward, for ten minutes
+    clock.now += 365 * 86_400  # The clock is a year ahead for ten minutes.
     for _ in range(600):
         second_of_traffic()
         clock.now += 1
@@ -151,7 +155,7 @@ def test_steps_of_the_clock_leave_nothing_behind() -> None:
     values = analytics.series("requests", clock.now - 1200, clock.now, 1).values
     assert values.tolist() == [10] * 1200
     assert np.nansum(analytics.series("requests", T0 - 3600, clock.now, 3600).values) == 48_000
-    clock.now -= 3600  # an hour back: these seconds happen twice
+    clock.now -= 3600  # The clock goes back an hour, so these seconds occur twice.
     for _ in range(60):
         second_of_traffic()
         clock.now += 1
@@ -164,8 +168,8 @@ def test_steps_of_the_clock_leave_nothing_behind() -> None:
     assert analytics.dropped["late"] == analytics.dropped["ahead"] == 1
 
 
-def test_one_event_of_the_future_does_not_end_the_present() -> None:
-    """Data of the future may be recorded, as of a simulation; but not after events that have happened."""
+def test_one_future_event_does_not_advance_the_present() -> None:
+    """Future data may be recorded, for example from a simulation, but not after events that really happened."""
     now = SystemClock().wall() // 1
     day = 86_400.0
     analytics = ChaosAnalytics()
@@ -178,7 +182,7 @@ def test_one_event_of_the_future_does_not_end_the_present() -> None:
     assert simulated.present == now + 3 * day
 
 
-def test_names_are_bounded_and_idle_ones_make_room() -> None:
+def test_names_are_bounded_and_idle_ones_are_evicted() -> None:
     analytics = ChaosAnalytics()
     names = [f"/{number}" for number in range(limits.MAX_EVENT_ENDPOINTS + 50)]
     analytics.record_events([T0] * len(names), "request", endpoint=names)
@@ -191,7 +195,7 @@ def test_names_are_bounded_and_idle_ones_make_room() -> None:
     counts = analytics.counts(T0 - 3600, later + 3600, 3600)["endpoint"]
     assert counts["/new"] == 1
     assert counts["/0"] == 2
-    assert counts["other"] == 52  # the first of /new, and the one of whom made room
+    assert counts["other"] == 52  # These include the first event of /new and the event of the evicted name.
     assert sum(counts.values()) == len(names) + 3
 
 
@@ -206,16 +210,16 @@ def test_requests_are_known_however_many_other_types_there_are() -> None:
 
 def test_the_busiest_endpoints_have_latencies() -> None:
     analytics = ChaosAnalytics()
-    for place in range(120):
-        analytics.record_events([T0 + place] * 30, "request", endpoint=[f"/{n}" for n in range(30)], latency_ms=5.0)
-        analytics.record_events([T0 + place] * 100, "request", endpoint="/busy", latency_ms=50.0)
+    for offset in range(120):
+        analytics.record_events([T0 + offset] * 30, "request", endpoint=[f"/{n}" for n in range(30)], latency_ms=5.0)
+        analytics.record_events([T0 + offset] * 100, "request", endpoint="/busy", latency_ms=50.0)
     busy = analytics.series('latency_p50{endpoint="/busy"}', T0 + 60, T0 + 120, 60).values
     assert busy[-1] == pytest.approx(50, rel=0.01)
-    kept = [
+    has_latencies = [
         np.isfinite(analytics.series(f'latency_p50{{endpoint="/{n}"}}', T0 + 60, T0 + 120, 60).values).any()
         for n in range(30)
     ]
-    assert sum(kept) == limits.MAX_LATENCY_ENDPOINTS - 1
+    assert sum(has_latencies) == limits.MAX_LATENCY_ENDPOINTS - 1
 
 
 def test_the_busiest_endpoints_are_the_busiest_after_a_restart_too() -> None:
@@ -224,25 +228,28 @@ def test_the_busiest_endpoints_are_the_busiest_after_a_restart_too() -> None:
     for busy in (3, 2, 1):
         analytics.record_events([T0] * busy, "request", endpoint=f"/{busy}", latency_ms=5.0)
     clock.now += 30.0
-    again = ChaosAnalytics.from_snapshot(analytics.snapshot(), clock)
-    again.record_event("request", endpoint="/1", latency_ms=5.0)
-    assert again.busiest_endpoints() == ["/3", "/2", "/1"]
+    restored = ChaosAnalytics.from_snapshot(analytics.snapshot(), clock)
+    restored.record_event("request", endpoint="/1", latency_ms=5.0)
+    assert restored.busiest_endpoints() == ["/3", "/2", "/1"]
 
 
-def test_what_comes_late_does_not_make_others_less_busy() -> None:
-    """As when the cells of one peer are recorded after those of another."""
+def test_late_events_do_not_displace_the_busiest_endpoints() -> None:
+    """This happens when the buckets of one peer are recorded after those of another."""
     analytics = ChaosAnalytics()
     for peer in ("a", "b"):
         for minute in range(180):
             at = [T0 + 60 * minute] * 40
             names = [f"/{peer}{number}" for number in range(limits.MAX_LATENCY_ENDPOINTS)] * 2
             analytics.record_events(at, "request", endpoint=names, latency_ms=5.0)
-    assert {name[1] for name in analytics.busiest_endpoints()} == {"a"}  # they came first, and the others are no busier
-    back = ChaosAnalytics(clock := FakeClock(T0 + 86_400.0))
+    # Those of a came first, and those of b are no busier.
+    assert {name[1] for name in analytics.busiest_endpoints()} == {"a"}
+    stepped_back = ChaosAnalytics(clock := FakeClock(T0 + 86_400.0))
     for step in (0.0, -40_000.0):
         clock.now += step
-        back.record_events([clock.now] * 40, "request", endpoint="/ahead" if step == 0 else "/now", latency_ms=5.0)
-    assert back.busiest_endpoints() == ["/ahead", "/now"]
+        stepped_back.record_events(
+            [clock.now] * 40, "request", endpoint="/ahead" if step == 0 else "/now", latency_ms=5.0
+        )
+    assert stepped_back.busiest_endpoints() == ["/ahead", "/now"]
 
 
 def test_readings_are_means(tmp_path: Path) -> None:
@@ -261,7 +268,7 @@ def test_readings_are_means(tmp_path: Path) -> None:
     analytics.record_reading(T0 + 2, **reading)
 
 
-def test_bad_questions_and_bad_events_are_told() -> None:
+def test_invalid_queries_and_events_are_refused() -> None:
     analytics = ChaosAnalytics()
     analytics.record_event("request", at=T0, endpoint="/cart")
     with pytest.raises(NotFound, match="total_events") as caught:
@@ -273,7 +280,7 @@ def test_bad_questions_and_bad_events_are_told() -> None:
     for start, end, step in ((T0 + 60, T0, 60), (T0, T0 + 60, 0), (0, T0, 1), (math.nan, T0, 60)):
         with pytest.raises(UsageError, match="expected"):
             analytics.series("requests", start, end, step)
-    for wrong in (
+    for invalid_fields in (
         {"at": T0 * 1000.0},
         {"at": math.nan},
         {"endpoint": "x" * 257},
@@ -284,19 +291,19 @@ def test_bad_questions_and_bad_events_are_told() -> None:
         {"node": None},
     ):
         with pytest.raises(UsageError, match=r"found .* expected"):
-            analytics.record_event("request", **{"at": T0, **wrong})  # type: ignore[arg-type]
+            analytics.record_event("request", **{"at": T0, **invalid_fields})  # type: ignore[arg-type]
     with pytest.raises(UsageError, match=r"but there are \d+ timestamps"):
         analytics.record_events([T0, T0], "request", endpoint=["/a"])
     with pytest.raises(UsageError, match="expected"):
         analytics.record_events([T0, math.nan], "request")
-    with pytest.raises(UsageError, match="unknown fields: .password.; the valid fields are"):
+    with pytest.raises(UsageError, match=r"unknown fields: .password.; the valid fields are"):
         ChaosEvent.from_mapping({"at": T0, "type": "request", "password": "x"})
     assert analytics.counts(T0, T0 + 1, 1)["type"] == {"request": 1}
 
 
 @settings(max_examples=200)
 @given(st.binary(max_size=200))
-def test_bytes_that_are_no_cell_are_told(data: bytes) -> None:
+def test_an_invalid_encoded_bucket_is_refused(data: bytes) -> None:
     with pytest.raises(UsageError, match="traffic bucket"):
         TrafficBucket.decode(data)
 
@@ -305,18 +312,18 @@ def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     analytics = storage.load(tmp_path)
-    for place in range(500):
-        analytics.record_event("request", at=T0 + place, endpoint="/a", node="n1", latency_ms=place, status=200)
+    for offset in range(500):
+        analytics.record_event("request", at=T0 + offset, endpoint="/a", node="n1", latency_ms=offset, status=200)
     analytics.record_reading(T0, cpu_percent=10)
     storage.save(analytics, tmp_path)
-    again = storage.load(tmp_path)
+    restored = storage.load(tmp_path)
     for metric in ("requests", 'latency_p95{endpoint="/a"}', "cpu_percent", 'requests{node="n1"}'):
         expected = analytics.series(metric, T0, T0 + 500, 60).values
-        assert np.array_equal(again.series(metric, T0, T0 + 500, 60).values, expected, equal_nan=True), metric
-    again.record_event("request", at=T0 + 700, endpoint="/a", latency_ms=3)
-    assert np.isnan(again.series("requests", T0 + 520, T0 + 690, 1).values).all()
-    whole = (tmp_path / storage.FILE_NAME).read_bytes()
-    (tmp_path / storage.FILE_NAME).write_bytes(whole[:100] + b"x" + whole[101:])
+        assert np.array_equal(restored.series(metric, T0, T0 + 500, 60).values, expected, equal_nan=True), metric
+    restored.record_event("request", at=T0 + 700, endpoint="/a", latency_ms=3)
+    assert np.isnan(restored.series("requests", T0 + 520, T0 + 690, 1).values).all()
+    contents = (tmp_path / storage.FILE_NAME).read_bytes()
+    (tmp_path / storage.FILE_NAME).write_bytes(contents[:100] + b"x" + contents[101:])
     with caplog.at_level(logging.ERROR):
         empty = storage.load(tmp_path)
     assert "set aside" in caplog.text
@@ -325,7 +332,7 @@ def test_a_recording_survives_a_restart_and_a_damaged_file_is_set_aside(
 
 
 @pytest.mark.parametrize("path", [("version",), ("names", "endpoint"), ("rings",), ("rings", 0, "counts"), ("spans",)])
-def test_a_snapshot_that_is_none_is_told(path: tuple[str | int, ...]) -> None:
+def test_a_damaged_snapshot_is_refused(path: tuple[str | int, ...]) -> None:
     analytics = ChaosAnalytics()
     analytics.record_event("request", at=T0)
     data = analytics.snapshot()
@@ -337,11 +344,11 @@ def test_a_snapshot_that_is_none_is_told(path: tuple[str | int, ...]) -> None:
         ChaosAnalytics.from_snapshot(data)
 
 
-def test_samples_and_what_was_not_sampled() -> None:
+def test_sampled_events_are_kept_and_unsampled_ones_are_counted() -> None:
     analytics = ChaosAnalytics()
     sample = {"at": T0 + 0.5, "type": "request", "endpoint": "/a", "status": 200, "latency_ms": 3.0}
-    cell = TrafficBucket(T0, 1, {"type": {"request": (100, 0)}}, {"": LogHistogram({100: 100})}, [sample], 99)
-    analytics.record_bucket(TrafficBucket.decode(cell.encode()), node="n1")
+    bucket = TrafficBucket(T0, 1, {"type": {"request": (100, 0)}}, {"": LogHistogram({100: 100})}, [sample], 99)
+    analytics.record_bucket(TrafficBucket.decode(bucket.encode()), node="n1")
     assert analytics.recent[-1].endpoint == "/a"
     assert analytics.dropped["unsampled"] == 99
     assert analytics.counts(T0, T0 + 1, 1)["node"] == {"n1": 100}

@@ -1,4 +1,4 @@
-"""The impact of a task, on data whose truth is known."""
+"""Tests of the impact estimates, on synthetic data with a known effect."""
 
 from __future__ import annotations
 
@@ -21,18 +21,23 @@ EDGES = np.geomspace(1.0, 10_000.0, 400)
 def autoregression(generator: np.random.Generator, length: int, rho: float) -> np.ndarray:
     noise = generator.normal(size=length + 200)
     values = np.zeros(length + 200)
-    for place in range(1, len(values)):
-        values[place] = rho * values[place - 1] + noise[place]
+    for index in range(1, len(values)):
+        values[index] = rho * values[index - 1] + noise[index]
     return values[200:]
 
 
 def requests(
-    generator: np.random.Generator, *, blocks: int = 60, each: int = 50, median: float = 40.0, errors: float = 0.01
+    generator: np.random.Generator,
+    *,
+    blocks: int = 60,
+    block_size: int = 50,
+    median: float = 40.0,
+    errors: float = 0.01,
 ) -> RequestSample:
-    latencies = median * np.exp(generator.normal(0, 0.5, size=(blocks, each)))
+    latencies = median * np.exp(generator.normal(0, 0.5, size=(blocks, block_size)))
     counts = np.stack([np.histogram(row, bins=np.append(EDGES, np.inf))[0] for row in latencies]).astype(float)
-    wrong = generator.binomial(each, errors, size=blocks).astype(float)
-    return RequestSample(EDGES, counts, wrong, np.full(blocks, float(each)))
+    error_counts = generator.binomial(block_size, errors, size=blocks).astype(float)
+    return RequestSample(EDGES, counts, error_counts, np.full(blocks, float(block_size)))
 
 
 def excludes_zero(change: Estimate | None) -> bool:
@@ -45,59 +50,59 @@ def series(values: np.ndarray) -> Series:
     return Series.regular(1_700_000_000.0, 10.0, values)
 
 
-def test_the_interval_of_a_change_holds_the_truth_about_as_often_as_it_says() -> None:
-    held = 0
+def test_the_interval_of_a_change_has_about_its_nominal_coverage() -> None:
+    covered = 0
     for number in range(60):
         generator = np.random.default_rng(100 + number)
         change = quantile_change(requests(generator, median=40), requests(generator, median=60), 0.5, number)
         assert change.low is not None
         assert change.high is not None
-        held += change.low <= 20 <= change.high
-    assert held >= 50  # 57 expected at 95 %
+        covered += change.low <= 20 <= change.high
+    assert covered >= 50  # At 95 % coverage, 57 are expected.
 
 
 def test_the_impact_is_the_difference_to_the_control_group() -> None:
     generator = np.random.default_rng(5)
-    found = impact_by_control(requests(generator, median=240, errors=0.2), requests(generator, median=40), seed=1)
-    assert [(one.metric, one.unit) for one in found] == [
+    impacts = impact_by_control(requests(generator, median=240, errors=0.2), requests(generator, median=40), seed=1)
+    assert [(impact.metric, impact.unit) for impact in impacts] == [
         ("latency_p50", "ms"),
         ("latency_p95", "ms"),
         ("error_ratio", "%"),
     ]
-    assert all(excludes_zero(one.effect) for one in found)
-    assert found[0].effect.value == pytest.approx(200, rel=0.1)
-    assert found[2].effect.value == pytest.approx(19, abs=3)
-    assert found[0].sentence.startswith("+")
-    assert "(95 % " in found[0].sentence
+    assert all(excludes_zero(impact.effect) for impact in impacts)
+    assert impacts[0].effect.value == pytest.approx(200, rel=0.1)
+    assert impacts[2].effect.value == pytest.approx(19, abs=3)
+    assert impacts[0].sentence.startswith("+")
+    assert "(95 % " in impacts[0].sentence
 
 
-def test_no_effect_is_told_as_none() -> None:
+def test_without_an_effect_every_interval_includes_zero() -> None:
     generator = np.random.default_rng(6)
-    found = impact_by_control(requests(generator), requests(generator), seed=1)
-    assert not any(excludes_zero(one.effect) for one in found)
+    impacts = impact_by_control(requests(generator), requests(generator), seed=1)
+    assert not any(excludes_zero(impact.effect) for impact in impacts)
 
 
-def test_without_a_control_group_the_time_before_and_after_tells() -> None:
-    held = lasting = 0
+def test_without_a_control_group_the_impact_is_estimated_from_before_and_after() -> None:
+    covered = lasting = 0
     for number in range(60):
         generator = np.random.default_rng(200 + number)
         values = 100 + 5 * autoregression(generator, 150, 0.5)
         values[60:100] += 50
-        found = impact_by_time("latency_p95", "ms", series(values), 1_700_000_600.0, 1_700_001_000.0)
-        assert found.effect.low is not None
-        assert found.effect.high is not None
-        assert found.lasting is not None
-        held += found.effect.low <= 50 <= found.effect.high
-        lasting += excludes_zero(found.lasting)
-    assert held >= 50
+        impact = impact_by_time("latency_p95", "ms", series(values), 1_700_000_600.0, 1_700_001_000.0)
+        assert impact.effect.low is not None
+        assert impact.effect.high is not None
+        assert impact.lasting is not None
+        covered += impact.effect.low <= 50 <= impact.effect.high
+        lasting += excludes_zero(impact.lasting)
+    assert covered >= 50
     assert lasting <= 9
 
 
-def test_an_impact_needs_a_before_and_a_during_and_says_when_there_is_little() -> None:
+def test_an_impact_needs_readings_before_and_during_and_flags_sparse_data() -> None:
     values = series(np.array([10.0, 10.0, 30.0, 30.0, 10.0]))
-    found = impact_by_time("errors", "a minute", values, values.times[2], values.times[4])
-    assert (found.effect.value, found.effect.low) == (20.0, None)
-    assert found.sentence == "+20 a minute errors (too little independent data for an interval)"
+    impact = impact_by_time("errors", "a minute", values, values.times[2], values.times[4])
+    assert (impact.effect.value, impact.effect.low) == (20.0, None)
+    assert impact.sentence == "+20 a minute errors (too little independent data for an interval)"
     with pytest.raises(UsageError, match="must be after start"):
         impact_by_time("errors", "", values, 10.0, 10.0)
     with pytest.raises(UsageError, match=r"errors needs readings .* has 0 before"):
@@ -106,8 +111,8 @@ def test_an_impact_needs_a_before_and_a_during_and_says_when_there_is_little() -
 
 def test_errors_have_one_unit_whatever_they_are_compared_with() -> None:
     shares = series(np.r_[np.full(20, 0.01), np.full(10, 0.51), np.full(20, 0.01)])
-    found = impact_by_time("error_ratio", "", shares, shares.times[20], shares.times[30])
-    assert found.sentence.startswith("+50 % share of errors (95 % ")
+    impact = impact_by_time("error_ratio", "", shares, shares.times[20], shares.times[30])
+    assert impact.sentence.startswith("+50 % share of errors (95 % ")
 
 
 def test_the_sentence_of_a_report() -> None:
@@ -116,27 +121,27 @@ def test_the_sentence_of_a_report() -> None:
         describe_effect("p95", "ms", Estimate(value=212.4, low=180.2, high=239.8))
         == "+212 ms p95 (95 % CI: 180 to 240)"
     )
-    words = describe_effect("error_ratio", "", Estimate(value=0.179, low=None, high=None))
-    assert words.startswith("+0.179 share of errors (")
+    sentence = describe_effect("error_ratio", "", Estimate(value=0.179, low=None, high=None))
+    assert sentence.startswith("+0.179 share of errors (")
 
 
-def test_the_impact_of_a_sample_is_that_against_what_it_left_out() -> None:
+def test_sampled_requests_are_compared_with_the_control_group() -> None:
     engine = AdvancedAnalyticsEngine(ChaosAnalytics())
     generator = np.random.default_rng(8)
     begin = 1_700_000_000
     for second in range(60):
-        cell = TrafficBucket(begin + second)
+        bucket = TrafficBucket(begin + second)
         for name, median in ((SAMPLED, 240.0), (CONTROL, 40.0)):
             latencies = LogHistogram()
             for value in generator.lognormal(np.log(median), 0.3, 30):
                 latencies.add(float(value))
-            cell.groups[name] = RequestGroup(31, 1, latencies)
-        engine.control_groups.add(cell)
+            bucket.groups[name] = RequestGroup(31, 1, latencies)
+        engine.control_groups.add(bucket)
     latency, errors = engine.impact(begin, begin + 60)
     assert (latency.metric, latency.method) == ("latency_p95", "controlGroup")
     assert latency.effect.low is not None
     assert latency.effect.high is not None
-    assert latency.effect.low < 328 < latency.effect.high  # of 200 ms times e^(0.3 · 1.645)
+    assert latency.effect.low < 328 < latency.effect.high  # The true effect is 200 ms times e^(0.3 · 1.645).
     assert latency.sentence.startswith("+3")
     assert " ms p95 (95 % " in latency.sentence
     assert not excludes_zero(errors.effect)

@@ -1,4 +1,4 @@
-"""Series: what fits together is taken, everything else is told."""
+"""Tests of `Series`: construction, slicing and validation."""
 
 from __future__ import annotations
 
@@ -28,6 +28,6 @@ def test_a_regular_series_has_equal_steps_and_can_be_cut() -> None:
         ([np.nan], [1.0], 1.0, "equally spaced"),
     ],
 )
-def test_parts_that_do_not_fit_are_refused(times: list[float], values: list[float], step: float, message: str) -> None:
+def test_inconsistent_arguments_are_refused(times: list[float], values: list[float], step: float, message: str) -> None:
     with pytest.raises(UsageError, match=message):
         Series(np.array(times), np.array(values), step)

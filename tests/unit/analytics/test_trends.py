@@ -1,4 +1,4 @@
-"""Trends: the direction, its confidence, what too little data and autocorrelation do to it, and change points."""
+"""Tests of trend analysis: direction, confidence, sparse and autocorrelated data, and change points."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ def minutes(values: object) -> Series:
 
 
 @pytest.mark.parametrize(("slope", "direction"), [(0.1, "increasing"), (-0.1, "decreasing"), (0.0, "stable")])
-def test_a_direction_is_told_with_its_rate(slope: float, direction: str) -> None:
-    found = find_trend(minutes(100 + slope * np.arange(200) + ar1(200, 0.3, 3)), "latency")
-    assert found.direction == direction
-    assert found.rate_low <= 60 * slope <= found.rate_high
-    assert found.confidence > 0.95
-    assert "latency" in found.sentence
+def test_a_direction_is_reported_with_its_rate(slope: float, direction: str) -> None:
+    trend = find_trend(minutes(100 + slope * np.arange(200) + ar1(200, 0.3, 3)), "latency")
+    assert trend.direction == direction
+    assert trend.rate_low <= 60 * slope <= trend.rate_high
+    assert trend.confidence > 0.95
+    assert "latency" in trend.sentence
 
 
 @pytest.mark.parametrize(
-    ("step", "told"),
+    ("step", "phrase"),
     [
         (1.0, "by 60 a minute ("),
         (60.0, "by 1 an hour ("),
@@ -35,13 +35,13 @@ def test_a_direction_is_told_with_its_rate(slope: float, direction: str) -> None
         (30.4375 * 86_400, "by 12 a year ("),
     ],
 )
-def test_a_rate_is_told_in_a_unit_that_fits_the_time(step: float, told: str) -> None:
+def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None:
     rise = {60.0: 1 / 60}.get(step, 1.0)
     series = Series.regular(1_700_000_000.0, step, 100 + rise * np.arange(100) + 1e-6 * ar1(100, 0.0, 3))
-    assert told in find_trend(series, "sales").sentence
+    assert phrase in find_trend(series, "sales").sentence
 
 
-def test_how_sure_it_is_is_said_of_what_it_is_sure_of() -> None:
+def test_the_confidence_follows_the_claim_that_it_refers_to() -> None:
     sentence = find_trend(minutes(100 + ar1(200, 0.3, 3)), "latency").sentence
     assert "it varies by less than 30 % of its median (99.99 % sure)" in sentence
 
@@ -50,125 +50,129 @@ def test_a_series_that_swings_without_direction_is_volatile() -> None:
     assert find_trend(minutes(10 + 8 * ar1(200, 0.0, 2))).direction == "volatile"
 
 
-def test_neighbours_that_are_alike_leave_too_little_to_say() -> None:
-    found = find_trend(minutes(np.cumsum(ar1(40, 0.0, 3))))
-    assert found.direction == "unknown"
-    assert found.confidence == 0
-    assert "not enough independent data" in found.sentence
+def test_strong_autocorrelation_leaves_too_little_independent_data() -> None:
+    trend = find_trend(minutes(np.cumsum(ar1(40, 0.0, 3))))
+    assert trend.direction == "unknown"
+    assert trend.confidence == 0
+    assert "not enough independent data" in trend.sentence
 
 
 @pytest.mark.parametrize("values", [[], [1.0, 2.0], [float("nan")] * 30])
-def test_too_few_readings_are_told(values: list[float]) -> None:
-    found = find_trend(minutes(values))
-    assert (found.direction, found.test) == ("unknown", "none")
-    assert "not enough data" in found.sentence
+def test_too_few_readings_give_an_unknown_direction(values: list[float]) -> None:
+    trend = find_trend(minutes(values))
+    assert (trend.direction, trend.test) == ("unknown", "none")
+    assert "not enough data" in trend.sentence
 
 
-def test_a_constant_is_stable_for_sure() -> None:
-    found = find_trend(minutes(np.full(50, 7.0)))
-    assert (found.direction, found.confidence, found.rate_per_hour) == ("stable", 1.0, 0.0)
+def test_a_constant_is_stable_with_full_confidence() -> None:
+    trend = find_trend(minutes(np.full(50, 7.0)))
+    assert (trend.direction, trend.confidence, trend.rate_per_hour) == ("stable", 1.0, 0.0)
 
 
-def test_a_mere_rhythm_is_not_called_a_constant() -> None:
-    found = find_trend(Series.regular(0.0, 60.0, np.arange(700) % 7 + 40.0), "latency")
-    assert (found.direction, found.sentence) == ("stable", "latency only follows its seasonal pattern, around 43")
+def test_a_purely_seasonal_series_is_not_called_constant() -> None:
+    trend = find_trend(Series.regular(0.0, 60.0, np.arange(700) % 7 + 40.0), "latency")
+    assert (trend.direction, trend.sentence) == ("stable", "latency only follows its seasonal pattern, around 43")
 
 
 def test_autocorrelation_makes_no_trends() -> None:
-    wrong = sum(least_squares(np.arange(120.0), ar1(120, 0.6, seed)).p_value < 0.05 for seed in range(100))
-    assert wrong <= 15  # 5 are expected; ordinary least squares finds some 30
+    false_positives = sum(least_squares(np.arange(120.0), ar1(120, 0.6, seed)).p_value < 0.05 for seed in range(100))
+    assert false_positives <= 15  # About 5 are expected. Ordinary least squares finds about 30.
 
 
 def test_the_bias_of_the_first_autocorrelation_is_corrected() -> None:
-    found = [estimate_autocorrelation(ar1(60, 0.6, seed) - ar1(60, 0.6, seed).mean()).rho for seed in range(100)]
-    assert np.mean(found) == pytest.approx(0.6, abs=0.06)
+    estimates = [estimate_autocorrelation(ar1(60, 0.6, seed) - ar1(60, 0.6, seed).mean()).rho for seed in range(100)]
+    assert np.mean(estimates) == pytest.approx(0.6, abs=0.06)
 
 
 def test_whitening_bridges_gaps() -> None:
-    places = np.array([0.0, 1.0, 3.0])
-    white = whiten(np.array([1.0, 1.0, 1.0]), places, 0.5)
-    keep = np.sqrt(1 - 0.25)
-    assert white == pytest.approx([keep, 0.5, 0.75 * keep / np.sqrt(1 - 0.25**2)])
+    positions = np.array([0.0, 1.0, 3.0])
+    whitened = whiten(np.array([1.0, 1.0, 1.0]), positions, 0.5)
+    innovation_scale = np.sqrt(1 - 0.25)
+    assert whitened == pytest.approx([innovation_scale, 0.5, 0.75 * innovation_scale / np.sqrt(1 - 0.25**2)])
 
 
-def test_both_tests_agree_on_a_clear_slope_and_ranks_bear_outliers() -> None:
-    places = np.arange(60.0)
+def test_the_rank_test_finds_a_clear_slope_despite_an_outlier() -> None:
+    positions = np.arange(60.0)
     values = 0.2 * np.arange(60.0) + ar1(60, 0.0, 4)
     values[50] = -500.0
-    assert mann_kendall(places, values).probability_rising > 0.999
+    assert mann_kendall(positions, values).probability_rising > 0.999
     assert find_trend(minutes(values + 1_000)).test == "mannKendall"
     assert find_trend(minutes(values + 1_000)).direction == "increasing"
 
 
 def test_a_season_is_no_trend() -> None:
     day = 50 + 20 * np.sin(2 * np.pi * np.arange(60) / 24)
-    found = find_trend(Series.regular(0.0, 3_600.0, day + ar1(60, 0.0, 5)))
-    assert found.direction == "stable"
+    trend = find_trend(Series.regular(0.0, 3_600.0, day + ar1(60, 0.0, 5)))
+    assert trend.direction == "stable"
 
 
-def test_how_much_it_varies_is_told_beside_its_rhythm() -> None:
-    """Who looks at the series sees that it swings by more."""
+def test_variation_is_reported_apart_from_the_season() -> None:
+    """A user who looks at the series sees larger swings than the stated variation."""
     hours = np.arange(4 * 24 * 12) / 12
     values = 100 + 60 * np.sin(2 * np.pi * hours / 24) + np.random.default_rng(1).normal(0, 3, len(hours))
-    found = find_trend(Series.regular(0.0, 300.0, values), "requests")
-    assert found.direction == "stable"
-    assert "apart from its seasons it varies by less than 30 % of its median" in found.sentence
+    trend = find_trend(Series.regular(0.0, 300.0, values), "requests")
+    assert trend.direction == "stable"
+    assert "apart from its seasons it varies by less than 30 % of its median" in trend.sentence
 
 
 @pytest.mark.parametrize("days", [2, 3])
 @pytest.mark.parametrize(("height", "length"), [(60.0, 8), (-60.0, 8), (30.0, 48)])
-def test_what_happened_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: float, length: int) -> None:
-    """Of two days the season is half what either had: a bump in one must not become a fall in the other."""
-    places = np.arange(288 * days)
+def test_a_bump_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: float, length: int) -> None:
+    """With two days, the season is their mean, so a bump in one day must not become a dip in the other."""
+    positions = np.arange(288 * days)
     bump = 288 * (days - 1) + 130
-    values = 100 + 40 * np.sin(2 * np.pi * places / 288) + 2.5 * ar1(len(places), 0.0, 7)
+    values = 100 + 40 * np.sin(2 * np.pi * positions / 288) + 2.5 * ar1(len(positions), 0.0, 7)
     values[bump : bump + length] += height
-    found = find_trend(Series.regular(0.0, 300.0, values))
-    assert found.direction == "stable"
-    assert [change.at / 300 for change in found.change_points] == pytest.approx([bump, bump + length], abs=1)
-    assert found.change_points[0].after - found.change_points[0].before == pytest.approx(height, abs=4)
-    there = float(np.median(values[bump : bump + length]))
-    assert [found.change_points[0].after, found.change_points[1].before] == pytest.approx([there, there], abs=4)
+    trend = find_trend(Series.regular(0.0, 300.0, values))
+    assert trend.direction == "stable"
+    assert [change.at / 300 for change in trend.change_points] == pytest.approx([bump, bump + length], abs=1)
+    assert trend.change_points[0].after - trend.change_points[0].before == pytest.approx(height, abs=4)
+    bump_level = float(np.median(values[bump : bump + length]))
+    assert [trend.change_points[0].after, trend.change_points[1].before] == pytest.approx(
+        [bump_level, bump_level], abs=4
+    )
 
 
 @pytest.mark.parametrize(
-    ("begin", "end", "told"),
+    ("begin", "end", "phrase"),
     [(200, 300, "went from 50 to 80; apart from"), (200, 215, "went from 50 to 80 for 15 min; ")],
 )
-def test_another_level_is_a_change_and_no_trend(begin: int, end: int, told: str) -> None:
-    """A deploy that makes requests slower for good, and an outage: neither goes on."""
+def test_a_level_shift_is_a_change_point_and_not_a_trend(begin: int, end: int, phrase: str) -> None:
+    """The cases are a deployment that slows requests permanently, and an outage. Neither is an ongoing trend."""
     values = 50 + ar1(300, 0.0, 3) / 10_000
     values[begin:end] += 30
-    found = find_trend(minutes(values), "latency")
-    assert found.direction == "stable"
-    assert told in found.sentence
-    assert abs(found.rate_per_hour) < 0.01
+    trend = find_trend(minutes(values), "latency")
+    assert trend.direction == "stable"
+    assert phrase in trend.sentence
+    assert abs(trend.rate_per_hour) < 0.01
 
 
 @pytest.mark.parametrize("days", [2, 4])
 @pytest.mark.parametrize("height", [50.0, 150.0])
-def test_another_level_is_told_apart_from_the_rhythm_of_the_day(days: int, height: float) -> None:
-    places = np.arange(288 * days)
-    values = 100 + 30 * np.sin(2 * np.pi * places / 288) + 3 * ar1(len(places), 0.0, 3) + height * (places >= 400)
-    found = find_trend(Series.regular(0.0, 300.0, values))
-    assert found.direction == "stable"
-    (change,) = found.change_points
+def test_a_level_shift_is_distinguished_from_the_daily_season(days: int, height: float) -> None:
+    positions = np.arange(288 * days)
+    values = (
+        100 + 30 * np.sin(2 * np.pi * positions / 288) + 3 * ar1(len(positions), 0.0, 3) + height * (positions >= 400)
+    )
+    trend = find_trend(Series.regular(0.0, 300.0, values))
+    assert trend.direction == "stable"
+    (change,) = trend.change_points
     assert change.at / 300 == pytest.approx(400, abs=1)
     assert change.after - change.before == pytest.approx(height, abs=4)
 
 
 @pytest.mark.parametrize(("days", "height"), [(7, 20.0), (14, 8.0), (14, 100.0)])
-def test_another_level_is_told_apart_from_the_rhythm_of_hourly_readings(days: int, height: float) -> None:
-    """Of two weeks that differ by it, the rhythm of a week would explain it away."""
+def test_a_level_shift_is_distinguished_from_the_season_of_hourly_readings(days: int, height: float) -> None:
+    """If two weeks differ by the shift, a weekly season could explain it away."""
     hours = np.arange(24 * days)
-    place = 14 * days + 3
-    values = 50 + 5 * np.sin(2 * np.pi * hours / 24) + ar1(len(hours), 0.0, 3) + height * (hours >= place)
-    found = find_trend(Series.regular(0.0, 3_600.0, values))
-    assert found.direction == "stable"
-    assert [change.at / 3_600 for change in found.change_points] == pytest.approx([place], abs=1)
+    position = 14 * days + 3
+    values = 50 + 5 * np.sin(2 * np.pi * hours / 24) + ar1(len(hours), 0.0, 3) + height * (hours >= position)
+    trend = find_trend(Series.regular(0.0, 3_600.0, values))
+    assert trend.direction == "stable"
+    assert [change.at / 3_600 for change in trend.change_points] == pytest.approx([position], abs=1)
 
 
-def test_three_days_have_a_rhythm() -> None:
+def test_three_days_are_enough_to_recognize_a_season() -> None:
     hours = np.arange(72)
     values = 50 + 5 * np.sin(2 * np.pi * hours / 24 + 1) + ar1(72, 0.0, 3) / 4
     assert find_trend(Series.regular(0.0, 3_600.0, values)).direction == "stable"
@@ -176,7 +180,7 @@ def test_three_days_have_a_rhythm() -> None:
 
 @pytest.mark.parametrize(("before", "after"), [(50.0, 0.0), (0.0, 5.0)])
 def test_a_service_that_stops_and_errors_that_begin_are_changes(before: float, after: float) -> None:
-    """Most readings, or half of them, are the same number: their median deviation is 0."""
+    """At least half of the readings are equal, so their median absolute deviation is 0."""
     values = np.where(np.arange(300) < 200, before, after) * (1 + ar1(300, 0.0, 3) / 50)
     (change,) = find_trend(minutes(values)).change_points
     assert (change.before, change.after) == pytest.approx((before, after), abs=0.1)
@@ -185,38 +189,38 @@ def test_a_service_that_stops_and_errors_that_begin_are_changes(before: float, a
 def test_a_few_errors_are_neither_changes_nor_compared_with_a_median_of_0() -> None:
     values = np.zeros(500)
     values[[30, 200, 444]] = 1
-    found = find_trend(minutes(values), "errors")
-    assert not found.change_points
-    assert found.sentence == "errors is volatile: no trend, and most of its readings are 0"
+    trend = find_trend(minutes(values), "errors")
+    assert not trend.change_points
+    assert trend.sentence == "errors is volatile: no trend, and most of its readings are 0"
 
 
-def test_errors_that_become_more_have_a_rate() -> None:
-    """Most pairs of readings are the same, so the median of their slopes is 0."""
+def test_increasingly_frequent_errors_have_a_rate() -> None:
+    """Most pairs of readings are equal, so the median of their slopes is 0."""
     chances = np.random.default_rng(3).random(300)
-    found = find_trend(minutes(np.where(chances < np.arange(300) / 300, 5.0, 0.0)), "errors")
-    assert found.direction == "increasing"
-    assert 0 < found.rate_low < 1 < found.rate_high < 1.5
+    trend = find_trend(minutes(np.where(chances < np.arange(300) / 300, 5.0, 0.0)), "errors")
+    assert trend.direction == "increasing"
+    assert 0 < trend.rate_low < 1 < trend.rate_high < 1.5
 
 
-@pytest.mark.parametrize("place", [150, 299])
-def test_one_reading_makes_no_series_volatile(place: int) -> None:
+@pytest.mark.parametrize("position", [150, 299])
+def test_one_reading_makes_no_series_volatile(position: int) -> None:
     values = 50 + ar1(300, 0.0, 3)
-    values[place] = 900
-    found = find_trend(minutes(values))
-    assert found.direction == "stable"
-    assert not found.change_points
-    assert found.sentence.endswith("; 1 reading is far from the rest, such as 900")
+    values[position] = 900
+    trend = find_trend(minutes(values))
+    assert trend.direction == "stable"
+    assert not trend.change_points
+    assert trend.sentence.endswith("; 1 reading is far from the rest, such as 900")
 
 
-def test_a_counter_that_starts_again_rises() -> None:
-    counted = np.cumsum(np.random.default_rng(3).poisson(30, 600)).astype(np.float64)
-    counted[250:] -= counted[250]
-    found = find_trend(minutes(counted), "requests_total")
-    assert found.direction == "increasing"
-    assert found.rate_low < 1800 < found.rate_high
+def test_a_counter_with_a_reset_is_increasing() -> None:
+    counter = np.cumsum(np.random.default_rng(3).poisson(30, 600)).astype(np.float64)
+    counter[250:] -= counter[250]
+    trend = find_trend(minutes(counter), "requests_total")
+    assert trend.direction == "increasing"
+    assert trend.rate_low < 1800 < trend.rate_high
 
 
-def test_what_has_just_begun_is_told_with_its_level() -> None:
+def test_a_very_recent_change_is_reported_with_its_level() -> None:
     up = np.ones(300)
     up[296:] = 0
     (change,) = find_trend(minutes(up)).change_points
@@ -224,42 +228,43 @@ def test_what_has_just_begun_is_told_with_its_level() -> None:
     assert (change.before, change.after) == (1.0, 0.0)
 
 
-def test_what_never_falls_rises() -> None:
-    found = find_trend(minutes(np.exp(np.arange(300) / 60)))
-    assert found.direction == "increasing"
+def test_a_monotonic_series_is_increasing() -> None:
+    trend = find_trend(minutes(np.exp(np.arange(300) / 60)))
+    assert trend.direction == "increasing"
 
 
-def test_what_goes_on_from_where_it_is_rises_for_sure() -> None:
-    """A counter, a disk that fills: each reading is the last one and a little more."""
-    found = find_trend(minutes(np.cumsum(np.random.default_rng(3).poisson(30, 500))))
-    assert found.direction == "increasing"
-    assert found.rate_low < 1800 < found.rate_high
+def test_a_cumulative_series_is_increasing() -> None:
+    """Examples are a counter or a filling disk: each reading is the previous one plus a little."""
+    trend = find_trend(minutes(np.cumsum(np.random.default_rng(3).poisson(30, 500))))
+    assert trend.direction == "increasing"
+    assert trend.rate_low < 1800 < trend.rate_high
 
 
-def test_without_a_single_trend_it_is_told_what_goes_on_now() -> None:
+def test_without_an_overall_trend_the_trend_since_the_last_change_is_reported() -> None:
     disk = 60 + np.maximum(np.arange(300) - 200, 0) * 0.35
-    found = find_trend(minutes(disk + ar1(300, 0.0, 3) / 100), "disk")
-    assert "since its last change, " in found.sentence
-    assert "disk is increasing by 21 an hour" in found.sentence
+    trend = find_trend(minutes(disk + ar1(300, 0.0, 3) / 100), "disk")
+    assert "since its last change, " in trend.sentence
+    assert "disk is increasing by 21 an hour" in trend.sentence
 
 
-def test_less_than_readings_vary_is_no_trend_however_sure_it_is() -> None:
-    found = find_trend(minutes(100 + 3 * ar1(1440, 0.0, 8) - np.arange(1440) / 1440))
-    assert found.p_value < 0.05
-    assert found.direction == "stable"
+def test_a_significant_slope_that_is_smaller_than_the_noise_is_not_a_trend() -> None:
+    trend = find_trend(minutes(100 + 3 * ar1(1440, 0.0, 8) - np.arange(1440) / 1440))
+    assert trend.p_value < 0.05
+    assert trend.direction == "stable"
 
 
 @pytest.mark.parametrize("missing", [0.0, 0.6])
-@pytest.mark.parametrize("step", [600.0, 600.003])  # the second is read by who is a little late each time
+# The second step comes from a sampler that is slightly late each time.
+@pytest.mark.parametrize("step", [600.0, 600.003])
 def test_a_season_takes_nothing_from_a_trend(step: float, missing: float) -> None:
-    places = np.arange(350)
-    values = 100 + 30 * np.sin(2 * np.pi * places / 144) + places / 6 + 3 * ar1(350, 0.0, 5)
+    positions = np.arange(350)
+    values = 100 + 30 * np.sin(2 * np.pi * positions / 144) + positions / 6 + 3 * ar1(350, 0.0, 5)
     values[np.random.default_rng(5).random(350) < missing] = np.nan
-    found = find_trend(Series.regular(0.0, step, values))
-    assert found.direction == "increasing"
-    assert found.rate_low < 1 < found.rate_high
-    assert found.rate_per_hour == pytest.approx(1, abs=0.1)
-    assert not found.change_points
+    trend = find_trend(Series.regular(0.0, step, values))
+    assert trend.direction == "increasing"
+    assert trend.rate_low < 1 < trend.rate_high
+    assert trend.rate_per_hour == pytest.approx(1, abs=0.1)
+    assert not trend.change_points
 
 
 def test_a_day_without_any_reading_is_no_trouble() -> None:
@@ -272,9 +277,9 @@ def test_a_day_without_any_reading_is_no_trouble() -> None:
 def test_a_series_of_which_most_is_missing_has_a_trend_too() -> None:
     values = 100 + 0.1 * np.arange(600) + ar1(600, 0.0, 6)
     values[np.random.default_rng(6).random(600) < 0.6] = np.nan
-    found = find_trend(minutes(values))
-    assert found.direction == "increasing"
-    assert found.rate_per_hour == pytest.approx(6, rel=0.05)
+    trend = find_trend(minutes(values))
+    assert trend.direction == "increasing"
+    assert trend.rate_per_hour == pytest.approx(6, rel=0.05)
 
 
 def test_gaps_do_no_harm() -> None:
@@ -283,7 +288,7 @@ def test_gaps_do_no_harm() -> None:
     assert find_trend(minutes(values)).direction == "increasing"
 
 
-def test_a_long_series_is_put_together() -> None:
+def test_a_long_series_is_downsampled() -> None:
     times, values, step = downsample(np.arange(1e5), np.arange(1e5), 1.0)
     assert len(values) <= MAX_POINTS
     assert step == 70
@@ -295,30 +300,30 @@ def test_a_step_is_found_where_it_is_and_a_slope_has_none() -> None:
     assert change_points(level + ar1(300, 0.2, 7)) == [pytest.approx(180, abs=2)]
     assert change_points(0.05 * np.arange(300) + ar1(300, 0.2, 8)) == []
     assert change_points(np.zeros(100)) == []
-    found = find_trend(minutes(20 + level + ar1(300, 0.2, 7)))
-    assert found.change_points[0].before == pytest.approx(20, abs=0.5)
-    assert found.change_points[0].after == pytest.approx(26, abs=0.5)
+    trend = find_trend(minutes(20 + level + ar1(300, 0.2, 7)))
+    assert trend.change_points[0].before == pytest.approx(20, abs=0.5)
+    assert trend.change_points[0].after == pytest.approx(26, abs=0.5)
 
 
-def test_rho_is_told_beside_a_step() -> None:
+def test_autocorrelation_is_estimated_despite_a_step() -> None:
     values = ar1(3_000, 0.5, 9) + np.where(np.arange(3_000) < 1_500, 0.0, 50.0)
     assert robust_rho(values) == pytest.approx(0.5, abs=0.1)
 
 
 def test_a_trend_is_the_same_in_any_unit() -> None:
     values = 20 + np.random.default_rng(3).standard_t(2, 120) + np.linspace(0, 9, 120)
-    found = find_trend(Series.regular(0.0, 60.0, values))
+    trend = find_trend(Series.regular(0.0, 60.0, values))
     for unit in (1e-90, 1e120):
         other = find_trend(Series.regular(0.0, 60.0, unit * values))
-        assert (other.direction, other.test) == (found.direction, found.test)
-        assert other.p_value == pytest.approx(found.p_value)
+        assert (other.direction, other.test) == (trend.direction, trend.test)
+        assert other.p_value == pytest.approx(trend.p_value)
 
 
-def test_readings_far_apart_are_neighbours_all_the_same() -> None:
-    """A machine is read every ten seconds, and the last hour told in steps of one second."""
-    told = 0
+def test_sparse_readings_are_still_corrected_for_autocorrelation() -> None:
+    """A host is sampled every ten seconds, while the last hour is returned in steps of one second."""
+    false_trends = 0
     for seed in range(30):
         values = np.full(3_600, np.nan)
         values[::10] = 50 + ar1(360, 0.9, seed)
-        told += find_trend(Series.regular(0.0, 1.0, values)).direction in ("increasing", "decreasing")
-    assert told <= 6  # 5 % are to be; 22 were while none had a neighbour
+        false_trends += find_trend(Series.regular(0.0, 1.0, values)).direction in ("increasing", "decreasing")
+    assert false_trends <= 6  # About 5 % are expected. There were 22 when no reading counted as having a neighbor.

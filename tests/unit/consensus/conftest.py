@@ -14,16 +14,16 @@ from tests.support.consensus.virtual_cluster import VirtualCluster, virtual_clus
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[RealCluster]:
-    made = RealCluster(tmp_path)
-    yield made
-    await made.close()
+    replica_cluster = RealCluster(tmp_path)
+    yield replica_cluster
+    await replica_cluster.close()
 
 
 @pytest.fixture(params=["twin", "real"])
 async def either(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[RealCluster | InMemoryCluster]:
-    made = InMemoryCluster() if request.param == "twin" else RealCluster(tmp_path)
-    yield made
-    await made.close()
+    replica_cluster = InMemoryCluster() if request.param == "twin" else RealCluster(tmp_path)
+    yield replica_cluster
+    await replica_cluster.close()
 
 
 @pytest.fixture

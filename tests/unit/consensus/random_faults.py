@@ -25,7 +25,7 @@ SECONDS_TO_CONVERGE = 10.0
 
 
 class RandomFaults:
-    """One seed's faults and writes."""
+    """The faults and writes of a single seed."""
 
     def __init__(self, cluster: VirtualCluster) -> None:
         self.cluster = cluster

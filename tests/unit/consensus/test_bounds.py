@@ -1,4 +1,4 @@
-"""What a replica writes stays bounded, however long it lives."""
+"""Tests that the files of a replica stay bounded, however long it runs."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from pathlib import Path
 from tests.support.consensus.replica_cluster import RealCluster, write
 from tests.support.waiting import until
 
-KEPT = 128 * 1024  # bytes of entries after which a snapshot is due
-SIZE = 2_000
+BYTES_BEFORE_SNAPSHOT = 128 * 1024
+COMMAND_BYTES = 2_000
 
 
 async def test_the_raft_log_is_compacted_while_it_is_written(tmp_path: Path) -> None:
-    cluster = RealCluster(tmp_path, bytes_before_snapshot=KEPT)
+    cluster = RealCluster(tmp_path, bytes_before_snapshot=BYTES_BEFORE_SNAPSHOT)
     replica = await cluster.found("a")
     folder = tmp_path / "a" / "raft"
     written = 0
 
     def size() -> int:
-        with contextlib.suppress(FileNotFoundError):  # the new log takes the place of the old one
+        with contextlib.suppress(FileNotFoundError):  # Compaction may be replacing the log.
             return sum(file.stat().st_size for file in folder.glob("log*"))
-        return 3 * KEPT
+        return 3 * BYTES_BEFORE_SNAPSHOT
 
     for batch in range(20):
-        await write(cluster, 50, prefix=f"w{batch}", size=SIZE)
-        written += 50 * SIZE
-        # A snapshot is written aside while more is added: on a slow disk the log is longer for a moment.
-        await until(lambda: size() < 3 * KEPT)
+        await write(cluster, 50, prefix=f"w{batch}", size=COMMAND_BYTES)
+        written += 50 * COMMAND_BYTES
+        # Entries are appended while a snapshot is written, so on a slow disk the log is briefly longer.
+        await until(lambda: size() < 3 * BYTES_BEFORE_SNAPSHOT)
         assert {re.split("[.-]", file.name)[0] for file in folder.iterdir()} <= {"log", "vote", "snapshot", "synced"}
-    assert written > 10 * KEPT
+    assert written > 10 * BYTES_BEFORE_SNAPSHOT
     assert replica.node.state.journal.snapshot_index > 800
     await cluster.close()
     await cluster.restart("a")

@@ -1,4 +1,4 @@
-"""What every ReplicatedLog promises: one suite for the in-memory twin and for real replicas on loopback."""
+"""The contract of `ReplicatedLog`, tested on the in-memory fake and on real replicas on loopback."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ Cluster = RealCluster | InMemoryCluster
 
 
 def a_follower(cluster: Cluster) -> Any:
-    return next(each for each in cluster.replicas.values() if each.status().role != "leader")
+    return next(replica for replica in cluster.replicas.values() if replica.status().role != "leader")
 
 
 async def without_majority(cluster: Cluster) -> Any:
-    """Stop two of three; the one that is left knows that it leads nobody."""
+    """Stop two of three replicas, and return the survivor once it knows that there is no leader."""
     for replica in list(cluster.replicas.values())[:2]:
         await cluster.stop(replica.status().name)
-    (left,) = cluster.replicas.values()
-    await until(lambda: left.status().leader is None)
-    return left
+    (survivor,) = cluster.replicas.values()
+    await until(lambda: survivor.status().leader is None)
+    return survivor
 
 
 async def test_a_proposal_is_answered_with_what_apply_returned(either: Cluster) -> None:
@@ -53,9 +53,9 @@ async def test_the_same_request_twice_is_applied_once(either: Cluster) -> None:
     leader = await either.leader()
     follower = a_follower(either)
     answers = [await leader.propose("r:1:1", b"x"), await follower.propose("r:1:1", b"x")]
-    assert [each.result for each in answers] == [{"position": 1}, {"position": 1}]
-    together = await asyncio.gather(leader.propose("r:1:2", b"y"), leader.propose("r:1:2", b"y"))
-    assert [each.result for each in together] == [{"position": 2}, {"position": 2}]
+    assert [answer.result for answer in answers] == [{"position": 1}, {"position": 1}]
+    concurrent = await asyncio.gather(leader.propose("r:1:2", b"y"), leader.propose("r:1:2", b"y"))
+    assert [answer.result for answer in concurrent] == [{"position": 2}, {"position": 2}]
 
 
 async def test_all_peers_apply_the_same_in_the_same_order(either: Cluster) -> None:
@@ -84,8 +84,8 @@ async def test_only_a_leader_is_confirmed(either: Cluster) -> None:
     leader = await either.leader()
     follower = a_follower(either)
     outcome = await leader.propose("w:1", b"written")
-    both = await asyncio.gather(leader.confirm_leadership(timeout=5), leader.confirm_leadership(timeout=5))
-    assert min(both) >= outcome.index
+    indexes = await asyncio.gather(leader.confirm_leadership(timeout=5), leader.confirm_leadership(timeout=5))
+    assert min(indexes) >= outcome.index
     with pytest.raises(NoQuorum):
         await follower.confirm_leadership(timeout=5)
 
@@ -93,44 +93,44 @@ async def test_only_a_leader_is_confirmed(either: Cluster) -> None:
 async def test_without_a_majority_nothing_is_written_or_confirmed(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     await either.leader()
-    left = await without_majority(either)
+    survivor = await without_majority(either)
     with pytest.raises(NoQuorum) as caught:
-        await left.propose("lost:1", b"never", timeout=0.2)
+        await survivor.propose("lost:1", b"never", timeout=0.2)
     assert caught.value.details["missing"] == 1
     assert len(caught.value.details["voters"]) == 3
     with pytest.raises(NoQuorum):
-        await left.read_barrier(timeout=0.2)
+        await survivor.read_barrier(timeout=0.2)
     with pytest.raises(NoQuorum):
-        await left.confirm_leadership(timeout=0.2)
-    quorum = left.status().quorum
+        await survivor.confirm_leadership(timeout=0.2)
+    quorum = survivor.status().quorum
     assert (quorum.has_quorum, quorum.missing, len(quorum.reachable)) == (False, 1, 1)
-    assert not left.status().ready
+    assert not survivor.status().ready
 
 
-async def test_a_write_does_not_wait_for_one_with_more_time(either: Cluster) -> None:
+async def test_a_write_does_not_wait_for_another_with_a_longer_timeout(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     await either.leader()
-    left = await without_majority(either)
-    patient = asyncio.ensure_future(left.propose("patient", b"x", timeout=60))
+    survivor = await without_majority(either)
+    long_write = asyncio.ensure_future(survivor.propose("patient", b"x", timeout=60))
     await asyncio.sleep(0)
     for request in ("first", "second"):
         with pytest.raises(NoQuorum):
-            await left.propose(request, b"x", timeout=0.1)
-    assert not patient.done()
-    patient.cancel()
+            await survivor.propose(request, b"x", timeout=0.1)
+    assert not long_write.done()
+    long_write.cancel()
 
 
 async def test_too_many_proposals_are_refused_at_once(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     await either.leader()
-    left = await without_majority(either)
+    survivor = await without_majority(either)
     waiting = [
-        asyncio.ensure_future(left.propose(f"busy:{i}", b"x", timeout=0.5))
+        asyncio.ensure_future(survivor.propose(f"busy:{i}", b"x", timeout=0.5))
         for i in range(limits.MAX_PROPOSALS_IN_FLIGHT)
     ]
     await asyncio.sleep(0)
     with pytest.raises(Busy):
-        await left.propose("busy:one more", b"x", timeout=0.5)
+        await survivor.propose("busy:one more", b"x", timeout=0.5)
     results = await asyncio.gather(*waiting, return_exceptions=True)
     assert all(isinstance(result, NoQuorum) for result in results)
 
@@ -160,21 +160,21 @@ async def test_messages_reach_a_peer_by_its_name(either: Cluster) -> None:
     leader = await either.leader()
     follower = a_follower(either)
     names = leader.status().name, follower.status().name
-    got: list[tuple[str, str, dict[str, Any]]] = []
-    leader.on_message(lambda sender, message: got.append((names[0], sender, message)))
-    follower.on_message(lambda sender, message: got.append((names[1], sender, message)))
+    received: list[tuple[str, str, dict[str, Any]]] = []
+    leader.on_message(lambda sender, message: received.append((names[0], sender, message)))
+    follower.on_message(lambda sender, message: received.append((names[1], sender, message)))
     assert follower.send(names[0], {"ping": 1})
     assert leader.send(names[0], {"self": 2})
     assert not leader.send("nobody", {"lost": 3})
-    assert got == []
-    await until(lambda: len(got) == 2)
-    assert sorted(got, key=lambda each: each[1] == names[0]) == [
+    assert received == []
+    await until(lambda: len(received) == 2)
+    assert sorted(received, key=lambda delivery: delivery[1] == names[0]) == [
         (names[0], names[1], {"ping": 1}),
         (names[0], names[0], {"self": 2}),
     ]
 
 
-async def test_whoever_asked_is_told_of_entries_and_changes(either: Cluster) -> None:
+async def test_listeners_are_notified_of_applied_entries_and_leader_changes(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     leader = await either.leader()
     follower = a_follower(either)
@@ -185,10 +185,10 @@ async def test_whoever_asked_is_told_of_entries_and_changes(either: Cluster) -> 
     outcome = await leader.propose("w:1", b"x")
     await until(lambda: bool(applied) and applied[-1] >= outcome.index)
     await either.stop(leader.status().name)
-    await until(lambda: any(each not in (None, leader.status().name) for each in changed))
+    await until(lambda: any(leader_name not in (None, leader.status().name) for leader_name in changed))
 
 
-async def test_a_lost_leader_is_replaced_and_writes_go_on(either: Cluster) -> None:
+async def test_a_lost_leader_is_replaced_and_writes_continue(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     leader = await either.leader()
     term = leader.status().term
@@ -197,8 +197,8 @@ async def test_a_lost_leader_is_replaced_and_writes_go_on(either: Cluster) -> No
     await either.stop(leader.status().name)
     outcome = await follower.propose("w:2", b"after", timeout=5)
     assert outcome.result == {"position": 2}
-    new = await either.leader()
-    assert new.status().term > term
+    new_leader = await either.leader()
+    assert new_leader.status().term > term
 
 
 async def test_members_are_added_and_removed_by_the_leader(either: Cluster) -> None:
@@ -231,7 +231,7 @@ async def test_a_peer_that_does_not_answer_is_not_added(either: Cluster) -> None
 async def test_the_last_voter_and_a_needed_one_are_not_removed(either: Cluster) -> None:
     await either.grow("a", "b", "c")
     leader = await either.leader()
-    followers = [name for name, each in either.replicas.items() if each.status().role != "leader"]
+    followers = [name for name, replica in either.replicas.items() if replica.status().role != "leader"]
     await either.stop(followers[0])
     await until(lambda: len(leader.status().quorum.reachable) == 2)
     with pytest.raises(Refused):
@@ -248,10 +248,10 @@ async def test_a_leader_hands_over_and_may_then_leave(either: Cluster) -> None:
     name = leader.status().name
     term = leader.status().term
     assert await leader.transfer_leadership(timeout=5)
-    new = await either.leader()
-    assert new.status().name != name
-    assert new.status().term > term
-    await new.remove_member(new.status().name, timeout=5)
+    new_leader = await either.leader()
+    assert new_leader.status().name != name
+    assert new_leader.status().term > term
+    await new_leader.remove_member(new_leader.status().name, timeout=5)
     third = await either.leader()
-    await until(lambda: third.status().quorum.voters == tuple(sorted({"a", "b", "c"} - {new.status().name})))
-    assert await new.transfer_leadership(timeout=0.1) is False
+    await until(lambda: third.status().quorum.voters == tuple(sorted({"a", "b", "c"} - {new_leader.status().name})))
+    assert await new_leader.transfer_leadership(timeout=0.1) is False

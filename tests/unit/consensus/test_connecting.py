@@ -1,4 +1,4 @@
-"""Attempts to connect that are given up, or made among strangers."""
+"""Tests of connection attempts that are cancelled, or that compete with unknown clients for the port."""
 
 from __future__ import annotations
 
@@ -43,34 +43,35 @@ def network_of(name: str, tls: PeerTlsContexts | None = None) -> TcpNetwork:
     return TcpNetwork(config, LeaderlessReplica(), random.Random(1))
 
 
-async def given_up_as_it_connects(greeted: bool) -> None:
-    """Give an attempt up in the turn of the loop in which its connection stands, then close everything.
+async def cancel_while_connecting(greeted: bool) -> None:
+    """Cancel an attempt in the loop iteration in which its connection opens, then close everything.
 
-    A busy loop reads what the other side has said in that same turn.
+    A busy loop also reads the other side's hello in that same iteration, which `greeted` simulates.
     """
-    listening = socket.create_server(("127.0.0.1", 0))  # the kernel alone connects; nobody has to accept
+    # The kernel completes the connection without an accept call.
+    listening = socket.create_server(("127.0.0.1", 0))
     port = listening.getsockname()[1]
     transport = network_of("b")
     other = PeerIdentity(CLUSTER, "a", "directory-of-a", 1, f"127.0.0.1:{port}")
     transport.add_peer("a", other.address)
     attempt = asyncio.create_task(transport._connect("a"))
-    opened = transport.on_opened
-    stood = asyncio.Event()
+    original_on_opened = transport.on_opened
+    has_opened = asyncio.Event()
 
-    def stands(connection: Connection) -> None:
-        opened(connection)
+    def cancel_on_open(connection: Connection) -> None:
+        original_on_opened(connection)
         if greeted:
             connection.data_received(handshake.encode(Hello(other)))
             assert connection.is_identified
-        stood.set()
+        has_opened.set()
         attempt.cancel()
 
-    transport.on_opened = stands  # type: ignore[method-assign]
+    transport.on_opened = cancel_on_open  # type: ignore[method-assign]
     try:
         with contextlib.suppress(asyncio.CancelledError):
             await attempt
-        assert stood.is_set()
-        assert not transport.connections, "whom it is not connected to it tries again"
+        assert has_opened.is_set()
+        assert not transport.connections, "only peers without a connection are retried"
         async with asyncio.timeout(5):
             await transport.close()
     finally:
@@ -79,49 +80,50 @@ async def given_up_as_it_connects(greeted: bool) -> None:
 
 @pytest.mark.parametrize("greeted", [False, True])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_an_attempt_that_is_given_up_as_it_connects_leaves_nothing(loop: object, greeted: bool) -> None:
+def test_an_attempt_cancelled_while_it_connects_leaves_no_connection(loop: object, greeted: bool) -> None:
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
-        runner.run(given_up_as_it_connects(greeted))
+        runner.run(cancel_while_connecting(greeted))
 
 
-async def _stranger(port: int, sent: bytes) -> None:
-    """Comes back whenever it is sent away."""
+async def _intrude(port: int, data: bytes) -> None:
+    """Send `data` as an unknown client, and reconnect whenever the connection is closed."""
     loop = asyncio.get_running_loop()
     while True:
         with socket.socket() as sock, contextlib.suppress(ConnectionError):
             sock.setblocking(False)
             await loop.sock_connect(sock, ("127.0.0.1", port))
-            await loop.sock_sendall(sock, sent)
+            await loop.sock_sendall(sock, data)
             await loop.sock_recv(sock, 1000)
 
 
-async def _connects_among_strangers(contexts: dict[str, PeerTlsContexts] | None) -> None:
+async def _connect_among_intruders(contexts: dict[str, PeerTlsContexts] | None) -> None:
     a, b = (network_of(name, contexts[name] if contexts else None) for name in ("a", "b"))
     await a.start()
     port = int(a.identity.address.rpartition(":")[2])
-    pieces = (b"", b"\x16\x03\x01\x02", wire.LENGTH_PREFIX.pack(1000))  # nothing, half a handshake, half a frame
-    strangers = [
-        asyncio.create_task(_stranger(port, sent)) for sent in pieces for _ in range(limits.MAX_OPEN_HANDSHAKES)
+    # The clients send nothing, half a TLS handshake, or half a frame.
+    pieces = (b"", b"\x16\x03\x01\x02", wire.LENGTH_PREFIX.pack(1000))
+    intruders = [
+        asyncio.create_task(_intrude(port, data)) for data in pieces for _ in range(limits.MAX_OPEN_HANDSHAKES)
     ]
     try:
         b.add_peer("a", a.identity.address)
         await b.start()
         await until(lambda: "b" in a.connections and "a" in b.connections)
     finally:
-        for one in strangers:
-            one.cancel()
-        await asyncio.gather(*strangers, return_exceptions=True)
+        for intruder in intruders:
+            intruder.cancel()
+        await asyncio.gather(*intruders, return_exceptions=True)
         await a.close()
         await b.close()
 
 
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
-def test_a_peer_connects_while_strangers_fill_the_port(loop: object, secure: bool, tmp_path: Path) -> None:
+def test_a_peer_connects_while_unknown_clients_flood_the_port(loop: object, secure: bool, tmp_path: Path) -> None:
     authority = CertificateAuthority.create(CLUSTER)
     contexts = {
         name: PeerTlsContexts(*peer_files(tmp_path / name, authority, name, directory=f"directory-of-{name}"))
         for name in "ab"
     }
     with asyncio.Runner(loop_factory=loop) as runner:  # type: ignore[arg-type]
-        runner.run(_connects_among_strangers(contexts if secure else None))
+        runner.run(_connect_among_intruders(contexts if secure else None))

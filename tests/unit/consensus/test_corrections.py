@@ -1,4 +1,4 @@
-"""One fixed order of messages for each correction of PySyncObj. Each test fails without its correction.
+"""A fixed sequence of messages for each correction of PySyncObj. Each test fails without its correction.
 
 In a cluster of the voters "abc", every log begins with four entries of term 0.
 """

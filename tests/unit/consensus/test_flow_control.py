@@ -1,4 +1,4 @@
-"""What a leader sends to voters, observers and removed peers, and how much of it."""
+"""Tests of flow control: what and how much a leader sends to voters, observers and removed peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Going on with one voter, and beginning with a saved state: what is on disk, and that replicas start from it."""
+"""Tests of forcing a new cluster from a single survivor, and of founding one from a saved state."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.support.consensus.replica_cluster import RealCluster, RecordingStateM
 from tests.support.waiting import until
 
 
-async def lost(tmp_path: Path, **options: object) -> tuple[RealCluster, list[str]]:
-    """Three peers, all stopped; what they have written."""
+async def stopped_cluster(tmp_path: Path, **options: object) -> tuple[RealCluster, list[str]]:
+    """Return a cluster of three stopped peers, and the commands that they have applied."""
     cluster = RealCluster(tmp_path, **options)
     await cluster.grow("a", "b", "c")
     await write(cluster, 30)
@@ -28,8 +28,8 @@ async def lost(tmp_path: Path, **options: object) -> tuple[RealCluster, list[str
     return cluster, commands
 
 
-async def alone(cluster: RealCluster, name: str, cluster_id: str) -> Replica:
-    """Start it as a peer of this cluster."""
+async def start_alone(cluster: RealCluster, name: str, cluster_id: str) -> Replica:
+    """Start the peer `name` as the only member of the cluster `cluster_id`."""
     config = dataclasses.replace(cluster.config(name), cluster_id=cluster_id)
     machine = cluster.machines[name] = RecordingStateMachine()
     replica = cluster.replicas[name] = Replica.open(config, machine)
@@ -39,24 +39,24 @@ async def alone(cluster: RealCluster, name: str, cluster_id: str) -> Replica:
 
 
 @pytest.mark.parametrize("entries_before_snapshot", [20_000, 8])
-async def test_a_survivor_goes_on_with_everything_that_it_has(tmp_path: Path, entries_before_snapshot: int) -> None:
-    cluster, commands = await lost(tmp_path, entries_before_snapshot=entries_before_snapshot)
-    seen = summarize_log(tmp_path / "b", name="b")
-    assert (seen.cluster_id, sorted(seen.members)) == ("test-cluster", ["a", "b", "c"])
-    assert seen.commit_index <= seen.last_index
+async def test_a_survivor_continues_with_its_whole_log(tmp_path: Path, entries_before_snapshot: int) -> None:
+    cluster, commands = await stopped_cluster(tmp_path, entries_before_snapshot=entries_before_snapshot)
+    summary = summarize_log(tmp_path / "b", name="b")
+    assert (summary.cluster_id, sorted(summary.members)) == ("test-cluster", ["a", "b", "c"])
+    assert summary.commit_index <= summary.last_index
     force_new_cluster(tmp_path / "b", name="b", cluster_id="second")
-    replica = await alone(cluster, "b", "second")
+    replica = await start_alone(cluster, "b", "second")
     assert replica.members == {"b": cluster.addresses["b"]}
     await replica.propose("after", b"after", timeout=5)
     assert cluster.machines["b"].commands == [*commands, "after"]
-    assert replica.status().commit_index > seen.last_index
+    assert replica.status().commit_index > summary.last_index
     await cluster.close()
 
 
 async def test_old_members_are_refused_and_new_ones_join(tmp_path: Path) -> None:
-    cluster, commands = await lost(tmp_path)
+    cluster, commands = await stopped_cluster(tmp_path)
     force_new_cluster(tmp_path / "b", name="b", cluster_id="second")
-    replica = await alone(cluster, "b", "second")
+    replica = await start_alone(cluster, "b", "second")
     await cluster.restart("a")
     await cluster.restart("c")
     await until(lambda: cluster.replicas["a"].status().quorum.has_quorum)
@@ -71,19 +71,20 @@ async def test_old_members_are_refused_and_new_ones_join(tmp_path: Path) -> None
     await cluster.close()
 
 
-async def test_it_may_be_done_again_after_a_kill_in_the_middle(tmp_path: Path) -> None:
-    cluster, commands = await lost(tmp_path)
-    force_new_cluster(tmp_path / "b", name="b", cluster_id="forgotten")  # killed before the identity was written
+async def test_forcing_a_new_cluster_can_be_repeated_after_a_kill(tmp_path: Path) -> None:
+    cluster, commands = await stopped_cluster(tmp_path)
+    # The process is killed before it writes the identity.
+    force_new_cluster(tmp_path / "b", name="b", cluster_id="forgotten")
     with pytest.raises(DataCorrupt, match="forgotten"):
         await cluster.restart("b")
     force_new_cluster(tmp_path / "b", name="b", cluster_id="second")
-    await alone(cluster, "b", "second")
+    await start_alone(cluster, "b", "second")
     assert cluster.machines["b"].commands == commands
     await cluster.close()
 
 
 async def test_a_restored_majority_continues_only_as_a_new_cluster(tmp_path: Path) -> None:
-    cluster, commands = await lost(tmp_path / "original")
+    cluster, commands = await stopped_cluster(tmp_path / "original")
     cluster.root = shutil.copytree(tmp_path / "original", tmp_path / "restored")
     for name in ("a", "b", "c"):
         await cluster.restart(name)
@@ -93,12 +94,12 @@ async def test_a_restored_majority_continues_only_as_a_new_cluster(tmp_path: Pat
     assert refusal.value.hint.command == "raftchaos node force-new-cluster"
     await cluster.close()
     force_new_cluster(cluster.root / "b", name="b", cluster_id="second")
-    await alone(cluster, "b", "second")
+    await start_alone(cluster, "b", "second")
     assert cluster.machines["b"].commands == commands
     await cluster.close()
 
 
-async def test_a_peer_that_was_never_let_in_cannot_go_on(tmp_path: Path) -> None:
+async def test_a_peer_that_was_never_admitted_cannot_be_the_survivor(tmp_path: Path) -> None:
     bootstrap.create_joiner(tmp_path / "d", cluster_id="x", name="d", peers={"a": "a:1", "d": "d:1"})
     with pytest.raises(Refused, match="never became a member"):
         summarize_log(tmp_path / "d", name="d")

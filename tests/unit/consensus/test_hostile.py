@@ -1,4 +1,4 @@
-"""Strangers at the Raft port: they change nothing, are closed in time, and are logged once."""
+"""Tests of hostile clients on the Raft port: they change nothing, are disconnected in time, and are logged once."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.waiting import until
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class Bomb:
+class PickleBomb:
     def __reduce__(self) -> Any:
         return (exit, (99,))
 
@@ -54,8 +54,8 @@ async def hang_up(writer: asyncio.StreamWriter) -> None:
         await writer.wait_closed()
 
 
-async def closed(reader: asyncio.StreamReader) -> bytes:
-    """Everything the peer said until it closed the connection."""
+async def read_until_closed(reader: asyncio.StreamReader) -> bytes:
+    """Return everything that the peer sends until it closes the connection."""
     async with asyncio.timeout(5):
         try:
             return await reader.read()
@@ -65,14 +65,14 @@ async def closed(reader: asyncio.StreamReader) -> bytes:
 
 def hello(**changes: Any) -> bytes:
     identity = PeerIdentity("test-cluster", "b", "directory-of-b", 7, "127.0.0.1:1")
-    who = {name: changes.pop(name) for name in identity.__struct_fields__ if name in changes}
-    said = Hello(replace(identity, **who), handshake.PROTOCOL, "a", 0)
-    return wire.frame(pack(replace(said, **changes)))
+    identity_changes = {name: changes.pop(name) for name in identity.__struct_fields__ if name in changes}
+    message = Hello(replace(identity, **identity_changes), handshake.PROTOCOL, "a", 0)
+    return wire.frame(pack(replace(message, **changes)))
 
 
-STRANGERS = {
-    "a pickle": wire.LENGTH_PREFIX.pack(len(pickle.dumps(Bomb()))) + pickle.dumps(Bomb()),
-    "a bare pickle": pickle.dumps(Bomb()),
+HOSTILE_PAYLOADS = {
+    "a pickle": wire.LENGTH_PREFIX.pack(len(pickle.dumps(PickleBomb()))) + pickle.dumps(PickleBomb()),
+    "a bare pickle": pickle.dumps(PickleBomb()),
     "random bytes": random.Random(4).randbytes(5_000),
     "two gibibytes announced": struct.pack(">I", 2**31) + b"x" * 100,
     "a hello without a name": hello(name=None),
@@ -84,8 +84,8 @@ STRANGERS = {
 }
 
 
-@pytest.mark.parametrize("kind", STRANGERS)
-async def test_a_stranger_changes_nothing_and_is_logged_once(
+@pytest.mark.parametrize("kind", HOSTILE_PAYLOADS)
+async def test_a_hostile_client_changes_nothing_and_is_logged_once(
     pair: RealCluster, kind: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     before = (await pair.leader()).status()
@@ -95,13 +95,13 @@ async def test_a_stranger_changes_nothing_and_is_logged_once(
             reader, writer = await connect(pair)
             host, port = writer.get_extra_info("sockname")
             addresses.append(f"{host}:{port}")
-            writer.write(STRANGERS[kind])
-            assert await closed(reader) == b""
+            writer.write(HOSTILE_PAYLOADS[kind])
+            assert await read_until_closed(reader) == b""
             await hang_up(writer)
     complaints = [record.getMessage() for record in caplog.records if "Raft port" in record.getMessage()]
     assert len(complaints) == 3
     assert all(address in complaint for address, complaint in zip(addresses, complaints, strict=True))
-    # The term is not looked at: a busy machine may hold an election meanwhile.
+    # The term is not compared, because a busy machine may hold an election meanwhile.
     after = (await pair.leader()).status()
     assert after.quorum.voters == before.quorum.voters
     assert not any(machine.commands for machine in pair.machines.values())
@@ -119,12 +119,12 @@ async def test_a_stranger_changes_nothing_and_is_logged_once(
         ({"directory_id": "an empty new one"}, "another data directory"),
     ],
 )
-async def test_who_does_not_belong_is_refused_with_the_reason(
+async def test_an_unacceptable_hello_is_refused_with_the_reason(
     pair: RealCluster, changes: dict[str, Any], reason: str
 ) -> None:
     reader, writer = await connect(pair)
     writer.write(hello(**changes))
-    assert reason.encode() in await closed(reader)
+    assert reason.encode() in await read_until_closed(reader)
     await hang_up(writer)
     leader = await pair.leader()
     assert leader.status().quorum.reachable == ("a", "b")
@@ -152,13 +152,14 @@ async def test_a_member_that_sends_nonsense_loses_its_connection_only(
     follower = cluster.replicas[cluster.followers()[0]]
     assert follower.network.send(leader.name, {"type": "ping", "term": "many"})
     assert follower.network.send(leader.name, {"type": "os.system"})
-    await until(lambda: "sent an invalid message" in caplog.text)  # it is back within milliseconds
+    # The member reconnects within milliseconds.
+    await until(lambda: "sent an invalid message" in caplog.text)
     await cluster.settled()
-    await until(lambda: all(len(each.status().quorum.reachable) == 3 for each in cluster.replicas.values()))
+    await until(lambda: all(len(replica.status().quorum.reachable) == 3 for replica in cluster.replicas.values()))
 
 
 def test_messages_are_checked_field_by_field() -> None:
-    good = {
+    valid = {
         "type": "append_entries",
         "term": 1,
         "commit_index": 1,
@@ -167,7 +168,7 @@ def test_messages_are_checked_field_by_field() -> None:
         "entries": ((b"\x01", 4, 1),),
         "attempt": 0,
     }
-    assert validate(good) is good
+    assert validate(valid) is valid
     for changes in (
         {"term": -1},
         {"term": "1"},
@@ -183,10 +184,10 @@ def test_messages_are_checked_field_by_field() -> None:
         {"serialized": (b"", True), "chunk_number": 0, "entries": ()},
     ):
         with pytest.raises(ValueError):
-            validate({**good, **changes})
-    for nothing in (None, 1, (), [], {}, b"x"):
+            validate({**valid, **changes})
+    for malformed in (None, 1, (), [], {}, b"x"):
         with pytest.raises(ValueError):
-            validate(nothing)
+            validate(malformed)
     for kind, fields in SCHEMA.items():
         if fields:
             with pytest.raises(ValueError):
@@ -195,7 +196,7 @@ def test_messages_are_checked_field_by_field() -> None:
         validate({"type": "apply_command", "command": b"\x02 is a membership change", "attempt": 1})
 
 
-def test_counts_by_the_minute_are_bounded_and_begin_anew() -> None:
+def test_per_minute_counts_are_bounded_and_reset() -> None:
     counts = PerMinuteCounter()
     assert [counts.record("a", now) for now in (0.0, 1.0, 59.0, 60.0)] == [0, 1, 2, 0]
     for number in range(5_000):
@@ -214,16 +215,16 @@ def test_a_host_that_sends_many_does_not_fill_the_log(caplog: pytest.LogCaptureF
     assert "not logging further ones for now" in caplog.records[-1].getMessage()
 
 
-def test_a_peer_that_joins_does_not_read_like_a_failure(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_joining_peer_is_not_logged_as_a_failure(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO):
         RejectionLog().record(("10.0.0.1", 7000), handshake.NOT_A_MEMBER)
-    (told,) = caplog.records
-    assert told.levelno == logging.INFO
-    assert "closed" not in told.getMessage()
-    assert "10.0.0.1:7000 is not a member yet" in told.getMessage()
+    (log_record,) = caplog.records
+    assert log_record.levelno == logging.INFO
+    assert "closed" not in log_record.getMessage()
+    assert "10.0.0.1:7000 is not a member yet" in log_record.getMessage()
 
 
 def test_a_hello_survives_the_wire() -> None:
     identity = PeerIdentity("cluster", "a", "directory", 3, "127.0.0.1:1")
-    found = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.LENGTH_PREFIX.size :])
-    assert (found.identity, found.to, found.protocol) == (identity, "b", handshake.PROTOCOL)
+    parsed = handshake.parse_hello(handshake.encode(Hello(identity, to="b"))[wire.LENGTH_PREFIX.size :])
+    assert (parsed.identity, parsed.to, parsed.protocol) == (identity, "b", handshake.PROTOCOL)

@@ -50,7 +50,7 @@ async def test_a_joiner_waits_to_be_added_and_survives_a_restart_meanwhile(clust
         await joiner.propose("b:1", b"x", timeout=0.1)
     await leader.add_voter("b", cluster.addresses["b"], timeout=5)
     await until(lambda: joiner.status().quorum.voters == ("a", "b"))
-    await leader.add_voter("b", cluster.addresses["b"], timeout=5)  # again: nothing to do
+    await leader.add_voter("b", cluster.addresses["b"], timeout=5)  # Adding it again has no effect.
     with pytest.raises(Conflict):
         await leader.add_voter("b", "127.0.0.1:1", timeout=5)
     assert (await joiner.propose("b:2", b"x")).result == {"position": 1}
@@ -77,18 +77,18 @@ async def test_a_removed_peer_knows_it_and_can_come_back_as_a_new_one(cluster: R
 async def test_a_peer_that_missed_the_new_member_still_elects_it(cluster: RealCluster) -> None:
     await cluster.grow("a", "b")
     leader = await cluster.leader()
-    (behind,) = cluster.followers()
-    await cluster.stop(behind)
+    (lagging,) = cluster.followers()
+    await cluster.stop(lagging)
     await cluster.expect("c", leader.members)
     await leader.add_voter("c", cluster.addresses["c"], timeout=5)
     await leader.propose("w:1", b"with the new one")
     await cluster.stop(leader.name)
-    await cluster.restart(behind)
-    new = await cluster.leader()
-    assert new.name == "c"
+    await cluster.restart(lagging)
+    new_leader = await cluster.leader()
+    assert new_leader.name == "c"
     await cluster.settled()
-    assert cluster.machines[behind].commands == ["with the new one"]
-    assert cluster.replicas[behind].status().quorum.voters == ("a", "b", "c")
+    assert cluster.machines[lagging].commands == ["with the new one"]
+    assert cluster.replicas[lagging].status().quorum.voters == ("a", "b", "c")
 
 
 @pytest.mark.parametrize("long", [False, True])
@@ -98,47 +98,48 @@ async def test_a_peer_that_was_away_when_it_was_removed_learns_it(cluster: RealC
     name = cluster.followers()[0]
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
-    if long:  # the leader has given up telling it
+    if long:  # Wait until the leader stops notifying the removed peer.
         await until(lambda: not leader.node.membership.removed_peers)
     term = leader.status().term
-    back = await cluster.restart(name)
-    await until(lambda: back.removed)
-    assert not back.status().ready
+    restarted = await cluster.restart(name)
+    await until(lambda: restarted.removed)
+    assert not restarted.status().ready
     assert leader.status().term == term
 
 
 async def test_a_peer_that_had_its_removal_but_not_its_commit_learns_it(cluster: RealCluster) -> None:
-    """The others tell it nothing more, and its own log alone does not say that the removal is valid."""
+    """The others send it nothing more, and its own log does not show that the removal is committed."""
     await cluster.grow("a", "b", "c", "d")
     leader = await cluster.leader()
     name = cluster.followers()[0]
     await cluster.stop(name)
     await leader.remove_member(name, timeout=5)
-    await until(lambda: not leader.node.membership.removed_peers)  # the leader has given up telling it
+    # The leader stops notifying the removed peer.
+    await until(lambda: not leader.node.membership.removed_peers)
     machine = cluster.machines[name] = RecordingStateMachine()
-    back = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
+    restarted = cluster.replicas[name] = Replica.open(cluster.config(name), machine, rng=random.Random(name))
     removal = leader.configuration_index
-    assert back.status().last_index == removal - 1
-    back.node.state.journal.add(*leader.node.state.journal[removal - leader.node.state.journal.first_index])
+    assert restarted.status().last_index == removal - 1
+    restarted.node.state.journal.add(*leader.node.state.journal[removal - leader.node.state.journal.first_index])
     changes: list[bool] = []
-    back.on_change(lambda: changes.append(back.removed))
-    await back.start()
+    restarted.on_change(lambda: changes.append(restarted.removed))
+    await restarted.start()
     await until(lambda: bool(changes) and changes[-1])
-    assert back.status().commit_index < removal
+    assert restarted.status().commit_index < removal
 
 
 async def test_a_leader_that_leaves_hands_over_first(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
     follower = cluster.replicas[cluster.followers()[0]]
-    going = asyncio.ensure_future(leader.remove_member(leader.name, timeout=5))
+    removal_task = asyncio.ensure_future(leader.remove_member(leader.name, timeout=5))
     assert (await follower.propose("meanwhile", b"x", timeout=5)).result == {"position": 1}
-    await going
+    await removal_task
     await until(lambda: leader.removed)
     assert follower.status().quorum.voters == tuple(sorted({"a", "b", "c"} - {leader.name}))
 
 
-async def test_two_changes_at_once_become_one_after_the_other(cluster: RealCluster) -> None:
+async def test_only_one_of_two_concurrent_membership_changes_is_accepted(cluster: RealCluster) -> None:
     await cluster.grow("a")
     leader = await cluster.leader()
     for name in ("b", "c"):
@@ -167,8 +168,8 @@ async def test_a_peer_may_come_back_at_another_address(cluster: RealCluster, nam
     await cluster.grow("a", "b", "c")
     await cluster.stop(name)
     cluster.addresses[name] = f"127.0.0.1:{free_port()}"
-    back = await cluster.restart(name)
-    await until(lambda: len(back.status().quorum.reachable) == 3)
+    restarted = await cluster.restart(name)
+    await until(lambda: len(restarted.status().quorum.reachable) == 3)
     other = cluster.replicas["b"]
     await until(lambda: other.network.addresses[name] == cluster.addresses[name])
     await cluster.settled()

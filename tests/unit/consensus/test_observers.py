@@ -1,4 +1,4 @@
-"""Members without a vote, on real replicas and on their in-memory twin."""
+"""Tests of observers (members without a vote), on real replicas and on the in-memory fake."""
 
 from __future__ import annotations
 
@@ -43,15 +43,15 @@ async def test_an_observer_applies_writes_and_reads(either: Cluster) -> None:
     assert observer.replication_lag() == {}
 
 
-async def test_an_observer_hears_the_leader_s_messages_and_is_heard(either: Cluster) -> None:
+async def test_an_observer_exchanges_messages_with_the_leader(either: Cluster) -> None:
     await either.grow("a", "b")
     observer = await add_observer(either, "d")
     leader: Any = await either.leader()
-    heard: list[tuple[str, Any]] = []
+    received: list[tuple[str, Any]] = []
     for replica in (observer, leader):
-        replica.on_message(lambda sender, message: heard.append((sender, message)))
+        replica.on_message(lambda sender, message: received.append((sender, message)))
     await until(lambda: observer.send(leader.name, {"type": "ping"}) and leader.send("d", {"type": "pong"}))
-    await until(lambda: ("d", {"type": "ping"}) in heard and (leader.name, {"type": "pong"}) in heard)
+    await until(lambda: ("d", {"type": "ping"}) in received and (leader.name, {"type": "pong"}) in received)
 
 
 async def test_without_a_majority_of_the_voters_observers_do_not_help(either: Cluster) -> None:
@@ -75,7 +75,7 @@ async def test_an_observer_is_promoted_and_votes(either: Cluster) -> None:
     assert leader.status().quorum.voters == ("a", "b", "d")
     assert leader.status().observers == ()
     await until(lambda: observer.status().role == "follower")
-    await leader.add_observer("d", either.address("d"), timeout=5)  # nobody loses a vote by this
+    await leader.add_observer("d", either.address("d"), timeout=5)  # This does not demote a voter.
     assert leader.status().quorum.voters == ("a", "b", "d")
     await either.stop(leader.status().name)
     await either.leader()
@@ -107,10 +107,10 @@ async def test_observers_follow_the_next_leader_at_once(cluster: RealCluster) ->
     await write(cluster, 50)
     leader = await cluster.settled()
     await cluster.stop(leader.name)
-    new = await cluster.leader()
+    new_leader = await cluster.leader()
     async with asyncio.timeout(5):
-        await asyncio.gather(*(each.propose(f"{each.name}:1", b"on") for each in observers))
-    assert all(each.status().leader == new.name for each in observers)
+        await asyncio.gather(*(observer.propose(f"{observer.name}:1", b"on") for observer in observers))
+    assert all(observer.status().leader == new_leader.name for observer in observers)
     await cluster.settled()
     assert len(cluster.machines["e"].commands) == 52
 
@@ -131,7 +131,7 @@ async def test_a_restarted_observer_finds_its_role_in_its_data(tmp_path: Path) -
         observer = await add_observer(cluster, "d")
         await until(lambda: observer.status().role == "observer")
         await cluster.stop("d")
-        await write(cluster, 300)  # the log that it lacks is in a snapshot by now
+        await write(cluster, 300)  # The entries that the observer lacks are now in a snapshot.
         observer = await cluster.restart("d")
         assert observer.status().role == "observer"
         await until(lambda: observer.status().ready and len(cluster.machines["d"].commands) == 300)
@@ -142,16 +142,16 @@ async def test_a_restarted_observer_finds_its_role_in_its_data(tmp_path: Path) -
 
 async def test_a_removed_observer_knows_it_also_if_it_was_away(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
-    here, away = [await add_observer(cluster, name) for name in ("d", "e")]
+    online, offline = [await add_observer(cluster, name) for name in ("d", "e")]
     leader = await cluster.settled()
     await cluster.stop("e")
     for name in ("d", "e"):
         await leader.remove_member(name, timeout=5)
-    await until(lambda: here.removed)
+    await until(lambda: online.removed)
     await until(lambda: not leader.node.membership.removed_peers)
-    back = await cluster.restart("e")
-    await until(lambda: back.removed)
-    assert not away.removed
+    restarted = await cluster.restart("e")
+    await until(lambda: restarted.removed)
+    assert not offline.removed
 
 
 async def test_an_observer_may_be_the_survivor(cluster: RealCluster) -> None:
@@ -163,13 +163,13 @@ async def test_an_observer_may_be_the_survivor(cluster: RealCluster) -> None:
         await cluster.stop(name)
     assert sorted(summarize_log(cluster.root / "d", name="d").members) == ["a", "b", "d"]
     force_new_cluster(cluster.root / "d", name="d", cluster_id="test-cluster")
-    alone = await cluster.restart("d")
-    await until(lambda: alone.status().leader_ready)
-    assert alone.status().quorum.voters == ("d",)
+    survivor = await cluster.restart("d")
+    await until(lambda: survivor.status().leader_ready)
+    assert survivor.status().quorum.voters == ("d",)
     assert len(cluster.machines["d"].commands) == 10
 
 
-async def test_a_member_at_another_address_is_another_one(cluster: RealCluster) -> None:
+async def test_adding_a_member_again_with_another_address_is_a_conflict(cluster: RealCluster) -> None:
     await cluster.grow("a")
     await add_observer(cluster, "d")
     leader = await cluster.leader()

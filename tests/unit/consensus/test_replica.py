@@ -1,4 +1,4 @@
-"""Real replicas: restarts, snapshots, and what happens when a machine fails them."""
+"""Tests of real replicas: restarts, snapshots, and failures of the disk, the network and the state machine."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ async def test_a_single_peer_shows_its_state_after_a_restart_without_the_others(
     assert (status.leader, status.ready, status.quorum.missing) == (None, False, 1)
 
 
-async def set_back_to_when_it_was_alone(cluster: RealCluster, tmp_path: Path) -> Replica:
-    """A founder `a` starts from its files of before `b` and `c` joined."""
+async def roll_back_founder(cluster: RealCluster, tmp_path: Path) -> Replica:
+    """Restart the founder `a` from a copy of its files that was made before `b` and `c` joined."""
     await cluster.grow("a")
     await cluster.stop("a")
     shutil.copytree(tmp_path / "a", tmp_path / "older")
@@ -73,22 +73,20 @@ async def set_back_to_when_it_was_alone(cluster: RealCluster, tmp_path: Path) ->
     return await cluster.restart("a")
 
 
-async def test_a_copy_of_a_founder_that_was_alone_follows_those_who_joined_since(
-    cluster: RealCluster, tmp_path: Path
-) -> None:
-    """It knows no other voter, and yet it must not go on as a cluster of its own."""
-    replica = await set_back_to_when_it_was_alone(cluster, tmp_path)
+async def test_a_restored_founder_follows_the_members_that_joined_later(cluster: RealCluster, tmp_path: Path) -> None:
+    """The copy knows no other voter, but it must not continue as a cluster of its own."""
+    replica = await roll_back_founder(cluster, tmp_path)
     await cluster.settled()
     assert len(cluster.machines["a"].commands) == 10
     assert set(replica.status().quorum.voters) == {"a", "b", "c"}
 
 
-async def test_a_founder_that_was_set_back_without_a_trace_leads_no_cluster_of_its_own(
+async def test_a_founder_rolled_back_without_a_trace_leads_no_cluster_of_its_own(
     cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As a virtual machine is: it begins to lead, and hears from the others that they are later."""
+    """This happens when a virtual machine is rolled back. It begins to lead, then learns that the others are ahead."""
     monkeypatch.setattr(hard_state, "file_identity", lambda descriptor: "the same")
-    replica = await set_back_to_when_it_was_alone(cluster, tmp_path)
+    replica = await roll_back_founder(cluster, tmp_path)
     await until(lambda: replica.failure is not None)
     assert "remove the node" in replica.failure.hint
     assert (await cluster.leader()).name in ("b", "c")
@@ -111,7 +109,7 @@ async def test_a_lagging_peer_gets_a_snapshot(tmp_path: Path) -> None:
         assert cluster.machines[lagging].commands == cluster.machines[leader.name].commands
         commands = list(cluster.machines[lagging].commands)
         await cluster.stop(lagging)
-        await cluster.restart(lagging)  # from its own files, the received snapshot among them
+        await cluster.restart(lagging)  # It starts from its own files, which include the received snapshot.
         assert cluster.machines[lagging].restores == 1
         await cluster.settled()
         assert cluster.machines[lagging].commands == commands
@@ -122,31 +120,31 @@ async def test_a_lagging_peer_gets_a_snapshot(tmp_path: Path) -> None:
 
 @pytest.fixture
 def few_files(tmp_path: Path) -> Iterator[Path]:
-    """A disk of its own, with room for 60 files."""
+    """A separate file system that can hold 60 files."""
     options = ["mount", "-t", "tmpfs", "-o", "size=64m,nr_inodes=60", "tmpfs", str(tmp_path)]
     if subprocess.run(options, capture_output=True, check=False).returncode != 0:
-        pytest.skip("this machine lets nobody mount a tmpfs (run as root)")
+        pytest.skip("cannot mount a tmpfs (run as root)")
     yield tmp_path
     subprocess.run(["umount", "-l", str(tmp_path)], check=True)
 
 
-async def test_a_peer_without_inodes_goes_on_without_a_snapshot_until_there_are_some(
+async def test_a_peer_without_free_inodes_postpones_its_snapshot(
     few_files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshots, "RETRY_AFTER_FULL_DISK", 0.05)
     cluster = RealCluster(few_files, entries_before_snapshot=50)
     try:
-        alone = await cluster.found("a")
+        single_replica = await cluster.found("a")
         with contextlib.suppress(OSError):
             for number in range(100):
                 (few_files / str(number)).touch()
         await write(cluster, 200)
-        assert alone.failure is None
-        assert alone.node.state.journal.snapshot is None
+        assert single_replica.failure is None
+        assert single_replica.node.state.journal.snapshot is None
         for number in range(5):
             (few_files / str(number)).unlink()
         await write(cluster, 1, prefix="v")
-        await until(lambda: alone.node.state.journal.first_index > 1)
+        await until(lambda: single_replica.node.state.journal.first_index > 1)
     finally:
         await cluster.close()
 
@@ -183,16 +181,19 @@ async def test_a_write_in_flight_when_the_leader_dies_is_made_once(cluster: Real
     outcomes = await asyncio.gather(*writes)
     assert sorted(outcome.result["position"] for outcome in outcomes) == list(range(1, 201))
     await cluster.settled()
-    assert all(sorted(map(int, each.commands)) == list(range(200)) for each in list(cluster.machines.values())[1:])
+    assert all(
+        sorted(map(int, machine.commands)) == list(range(200)) for machine in list(cluster.machines.values())[1:]
+    )
 
 
-async def test_a_write_that_may_have_been_made_is_not_called_definite(cluster: RealCluster) -> None:
+async def test_a_write_that_may_have_been_committed_has_an_unknown_outcome(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
     others = cluster.followers()
     for name in others:
-        cluster.replicas[name]._driver.stop()  # connected, and silent
-    with pytest.raises(OutcomeUnknown) as caught:  # it entered the log of one that was still the leader
+        cluster.replicas[name]._driver.stop()  # The followers stay connected but do not respond.
+    # The entry reached the log while the replica was still the leader.
+    with pytest.raises(OutcomeUnknown) as caught:
         await leader.propose("maybe", b"x", timeout=1.0)
     assert caught.value.details["request_id"] == "maybe"
     for name in others:
@@ -255,10 +256,10 @@ async def test_a_full_disk_stops_the_replica_and_says_so(
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
 
-    def full(write: object) -> None:
+    def raise_disk_full(write: object) -> None:
         raise OSError(28, "No space left on device")
 
-    leader.node.state.journal._write = full  # type: ignore[method-assign]
+    leader.node.state.journal._write = raise_disk_full  # type: ignore[method-assign]
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         await leader.propose("w:1", b"x")
     await leader.stopped.wait()
@@ -287,7 +288,7 @@ async def test_a_state_machine_that_raises_stops_the_replica(cluster: RealCluste
     assert str(replica.failure) == "a defect"
 
 
-async def test_a_state_that_the_machine_does_not_believe_is_refused(tmp_path: Path) -> None:
+async def test_a_snapshot_that_the_state_machine_rejects_is_refused(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, entries_before_snapshot=20)
     try:
         await cluster.grow("a")
@@ -296,34 +297,34 @@ async def test_a_state_that_the_machine_does_not_believe_is_refused(tmp_path: Pa
         await until(lambda: replica.node.state.journal.snapshot_path.exists())
         await cluster.stop("a")
 
-        class Unbelieving(RecordingStateMachine):
+        class RejectingStateMachine(RecordingStateMachine):
             def restore(self, data: bytes) -> None:
                 raise ValueError("of a newer version")
 
         with pytest.raises(DataCorrupt, match=r"snapshot is damaged: .*newer version"):
-            Replica.open(cluster.config("a"), Unbelieving())
+            Replica.open(cluster.config("a"), RejectingStateMachine())
     finally:
         await cluster.close()
 
 
-async def test_closing_answers_everyone_who_waits(cluster: RealCluster) -> None:
+async def test_closing_fails_all_pending_requests(cluster: RealCluster) -> None:
     await cluster.grow("a", "b", "c")
     for name in cluster.followers():
         await cluster.stop(name)
-    (left,) = cluster.replicas.values()
-    await until(lambda: left.status().leader is None)
+    (survivor,) = cluster.replicas.values()
+    await until(lambda: survivor.status().leader is None)
     waiting = [
-        asyncio.ensure_future(left.propose("w:1", b"x", timeout=30)),
-        asyncio.ensure_future(left.read_barrier(timeout=30)),
+        asyncio.ensure_future(survivor.propose("w:1", b"x", timeout=30)),
+        asyncio.ensure_future(survivor.read_barrier(timeout=30)),
     ]
     await asyncio.sleep(0)
-    await cluster.stop(left.name)
-    for each in waiting:
+    await cluster.stop(survivor.name)
+    for future in waiting:
         with pytest.raises(NoQuorum):
-            await each
+            await future
     with pytest.raises(NoQuorum):
-        await left.propose("w:2", b"x")
-    assert not left.send(left.name, {})
+        await survivor.propose("w:2", b"x")
+    assert not survivor.send(survivor.name, {})
 
 
 async def test_a_message_that_is_too_large_is_not_sent(cluster: RealCluster) -> None:
@@ -365,29 +366,29 @@ async def test_sigkill_loses_nothing_that_was_acknowledged(cluster: RealCluster)
         rest = (await writer.stdout.read()).split(b"\n")[:-1]
         acknowledged = int(rest[-1]) if rest else acknowledged
         await writer.wait()
-        again = RealCluster(root)
-        await again.restart("a")
-        await again.leader()
-        assert again.machines["a"].commands[: acknowledged + 1] == [str(i) for i in range(acknowledged + 1)]
-        await again.close()
+        restarted = RealCluster(root)
+        await restarted.restart("a")
+        await restarted.leader()
+        assert restarted.machines["a"].commands[: acknowledged + 1] == [str(i) for i in range(acknowledged + 1)]
+        await restarted.close()
 
 
-async def test_a_handler_that_raises_disturbs_nobody(cluster: RealCluster) -> None:
+async def test_a_handler_that_raises_affects_neither_other_handlers_nor_the_replica(cluster: RealCluster) -> None:
     await cluster.grow("a", "b")
     leader = await cluster.leader()
-    got: list[str] = []
+    senders: list[str] = []
 
     def broken(sender: str, message: object) -> None:
         raise RuntimeError("broken")
 
     leader.on_message(broken)
-    leader.on_message(lambda sender, message: got.append(sender))
+    leader.on_message(lambda sender, message: senders.append(sender))
     assert cluster.replicas[cluster.followers()[0]].send(leader.name, {"x": 1})
-    await until(lambda: bool(got))
+    await until(lambda: bool(senders))
     assert leader.failure is None
 
 
-async def test_late_answers_to_read_questions_match_nothing(cluster: RealCluster) -> None:
+async def test_a_late_read_index_reply_is_ignored(cluster: RealCluster) -> None:
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     (name,) = cluster.followers()

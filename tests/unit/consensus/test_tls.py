@@ -1,4 +1,4 @@
-"""The transport over TLS: a peer speaks as its certificate says and as nobody else; whoever has none gets nowhere."""
+"""Tests of the Raft transport over TLS: a peer needs a certificate, and can only act as the peer that it names."""
 
 from __future__ import annotations
 
@@ -32,29 +32,28 @@ CLUSTER = "test-cluster"
 
 
 class SecureCluster(RealCluster):
-    """Peers with certificates of one CA."""
+    """A cluster whose peers have certificates of the same CA."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.authority = CertificateAuthority.create(CLUSTER)
         self.contexts: dict[str, PeerTlsContexts] = {}
 
-    def files(self, name: str, authority: CertificateAuthority | None = None, **more: Any) -> tuple[bytes, Path]:
-        """A new certificate for this name."""
-        more = {"directory": f"directory-of-{name}", **more}
-        return peer_files(self.root / f"keys-{name}", authority or self.authority, name, cluster=CLUSTER, **more)
+    def files(self, name: str, authority: CertificateAuthority | None = None, **options: Any) -> tuple[bytes, Path]:
+        """Create a new certificate for `name`."""
+        options = {"directory": f"directory-of-{name}", **options}
+        return peer_files(self.root / f"keys-{name}", authority or self.authority, name, cluster=CLUSTER, **options)
 
     def config(self, name: str) -> ReplicaConfig:
         self.contexts[name] = PeerTlsContexts(*self.files(name))
         return dataclasses.replace(super().config(name), tls=self.contexts[name])
 
     async def hello(self, context: ssl.SSLContext, name: str, directory: str = "") -> tuple[dict[str, Any], Any]:
-        """Says to `a` that it is this peer; returns the answer, and what else it said until it closed the connection,
-        or None if it did not."""
+        """Send `a` a hello that claims to be from the peer `name`, and return its answer and None."""
         reader, writer = await asyncio.open_connection(*parse_address(self.addresses["a"]), ssl=context)
         try:
-            me = PeerIdentity(CLUSTER, name, directory or f"directory-of-{name}", 99, "127.0.0.1:1")
-            writer.write(handshake.encode(Hello(me, to="a")))
+            identity = PeerIdentity(CLUSTER, name, directory or f"directory-of-{name}", 99, "127.0.0.1:1")
+            writer.write(handshake.encode(Hello(identity, to="a")))
             async with asyncio.timeout(5):
                 (size,) = LENGTH_PREFIX.unpack(await reader.readexactly(LENGTH_PREFIX.size))
                 return codec.loads(await reader.readexactly(size)), None
@@ -103,9 +102,9 @@ async def test_plain_bytes_get_no_answer_from_a_secure_port(
 
 async def test_a_peer_cannot_speak_as_another(secure: SecureCluster) -> None:
     await secure.grow("a", "b")
-    await secure.stop("b")  # or the true one would be there
-    liar = peer_context(*secure.files("c"))
-    answer, _ = await secure.hello(liar, "b")
+    await secure.stop("b")  # Otherwise the real b would be connected.
+    impostor = peer_context(*secure.files("c"))
+    answer, _ = await secure.hello(impostor, "b")
     assert answer["type"] == "refused"
     assert "its certificate is for c, but it claims to be b" in answer["reason"]
     other_directory = peer_context(*secure.files("b", directory="another"))
@@ -118,21 +117,21 @@ async def test_a_peer_cannot_speak_as_another(secure: SecureCluster) -> None:
     assert answer["type"] == "hello"
 
 
-async def test_a_refusal_is_believed_of_the_peer_that_was_called_only(secure: SecureCluster) -> None:
+async def test_a_refusal_is_trusted_only_from_the_peer_that_was_called(secure: SecureCluster) -> None:
     await secure.grow("a", "b")
     await secure.stop("b")
-    told = Refusal(handshake.NOT_A_MEMBER, 2**40)
+    refusal = Refusal(handshake.NOT_A_MEMBER, 2**40)
 
     def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(wire.frame(pack(told)))
+        writer.write(wire.frame(pack(refusal)))
 
     host, port = parse_address(secure.addresses["b"])
     authorities, chain = secure.files("c")
-    liar = await asyncio.start_server(refuse, host, port, ssl=server_context(authorities, chain, required=True))
+    impostor = await asyncio.start_server(refuse, host, port, ssl=server_context(authorities, chain, required=True))
     refused: dict[str, Refusal] = secure.replicas["a"].network.refused_by
     await until(lambda: "b" in refused and "is for c" in refused["b"].reason)
     assert refused["b"].configuration_index == 0
-    liar.close()
+    impostor.close()
 
 
 async def test_a_removed_peer_is_refused_by_its_data_directory(secure: SecureCluster) -> None:
@@ -152,16 +151,18 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
         return {name: dict(replica.network.connections) for name, replica in secure.replicas.items()}
 
     for replica in secure.replicas.values():
-        replica.network.idle_timeout = 60.0  # a busy machine must not be the reason for which one is closed
-    seen = [connections()]
+        replica.network.idle_timeout = 60.0  # A busy machine must not cause a connection to be closed.
+    history = [connections()]
 
-    def still() -> bool:
-        """Two peers that call each other at the same time keep one of both connections."""
-        seen.append(connections())
-        return len(seen) > 100 and all(found == seen[-1] for found in seen[-100:])
+    def is_stable() -> bool:
+        """Return whether the connections have settled. Peers that connect to each other at once keep only one of the
+        two.
+        """
+        history.append(connections())
+        return len(history) > 100 and all(snapshot == history[-1] for snapshot in history[-100:])
 
-    await until(still)
-    connected = seen[-1]
+    await until(is_stable)
+    connected = history[-1]
     old = secure.authority
     new = CertificateAuthority.create(CLUSTER)
     both = certificate_to_pem(old.certificate) + certificate_to_pem(new.certificate)
@@ -173,7 +174,7 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
     for contexts in secure.contexts.values():
         contexts.replace(certificate_to_pem(new.certificate))
     assert (await leader.propose("w:1", b"x", timeout=5)).result == {"position": 1}
-    assert connected == connections(), "none was closed for it"
+    assert connected == connections(), "the rotation closed no connection"
     with pytest.raises(ssl.SSLCertVerificationError):
         await secure.hello(peer_context(certificate_to_pem(old.certificate), secure.files("d", old)[1]), "d")
     secure.authority = new
@@ -184,7 +185,9 @@ async def test_certificates_and_the_ca_are_replaced_while_the_cluster_works(secu
 
 
 @pytest.mark.parametrize("years", [-30, 30])
-async def test_a_certificate_that_a_wrong_clock_has_dated_parts_nobody(secure: SecureCluster, years: int) -> None:
+async def test_a_certificate_dated_by_a_wrong_clock_does_not_disconnect_its_peer(
+    secure: SecureCluster, years: int
+) -> None:
     await secure.grow("a", "b")
     await secure.stop("b")
     secure.contexts["b"] = PeerTlsContexts(*secure.files("b", now=time.time() + years * 365 * 86_400))
@@ -194,14 +197,14 @@ async def test_a_certificate_that_a_wrong_clock_has_dated_parts_nobody(secure: S
     await secure.settled()
 
 
-async def test_half_a_handshake_is_given_up(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_incomplete_handshake_times_out(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT", 1.0)
     monkeypatch.setattr(limits, "MAX_OPEN_HANDSHAKES", 8)
     await secure.grow("a", "b")
     transport: Any = secure.replicas["a"].network
     silent = [await asyncio.open_connection(*parse_address(secure.addresses["a"])) for _ in range(40)]
     for _, writer in silent:
-        writer.write(b"\x16\x03\x01\x02\x00")  # the beginning of a ClientHello, and no more
+        writer.write(b"\x16\x03\x01\x02\x00")  # This is only the beginning of a ClientHello.
     await until(lambda: transport._tls_server.pending_handshakes > 0)
     assert transport._tls_server.pending_handshakes <= 64
     assert (await (await secure.leader()).propose("w:1", b"x", timeout=5)).result == {"position": 1}

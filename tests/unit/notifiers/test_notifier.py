@@ -1,4 +1,4 @@
-"""One try: what a receiver gets, how it can tell that it is ours, and what goes wrong without any harm."""
+"""Tests of a single delivery attempt by `Notifier`: the payload, its signature, and failures."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def slack(folder: Path, url: str) -> Notifier:
     return Notifier(settings, SystemClock(), CLUSTER, run_probe)
 
 
-async def failure(notifier: Notifier) -> str:
+async def delivery_error(notifier: Notifier) -> str:
     with pytest.raises(DeliveryError) as caught:
         await notifier.send(VERDICT)
     assert KEY not in str(caught.value)
@@ -64,22 +64,22 @@ async def failure(notifier: Notifier) -> str:
     return str(caught.value)
 
 
-async def test_a_webhook_is_signed_and_says_everything(tmp_path: Path) -> None:
+async def test_a_webhook_is_signed_and_has_all_fields(tmp_path: Path) -> None:
     async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url)
         await notifier.send(VERDICT)
         await notifier.send(VERDICT)
     headers, body = receiver.got[0]
-    # as docs/operations.md tells a receiver to do it
+    # Verify the signature as docs/operations.md describes it for receivers.
     parts = dict(part.split("=", 1) for part in headers["Raftchaos-Signature"].split(","))
-    wanted = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
-    assert hmac.compare_digest(parts["v1"], wanted)
+    expected_signature = hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
+    assert hmac.compare_digest(parts["v1"], expected_signature)
     assert abs(time.time() - int(parts["t"])) < 60
     assert headers["Raftchaos-Id"] == f"{CLUSTER}/17-2"
     assert headers["Content-Type"] == "application/json"
-    told = json.loads(body)
-    assert told.pop("text") == "Task checkout-1 has ended: completed, verdict failed: a <b> & c"
-    assert told == {
+    payload = json.loads(body)
+    assert payload.pop("text") == "Task checkout-1 has ended: completed, verdict failed: a <b> & c"
+    assert payload == {
         "id": f"{CLUSTER}/17-2",
         "cluster": CLUSTER,
         "kind": "verdict",
@@ -93,10 +93,10 @@ async def test_a_webhook_is_signed_and_says_everything(tmp_path: Path) -> None:
         "reasonCodes": [],
         "by": "ops",
     }
-    assert receiver.got[1][1] == body, "the same at each try"
+    assert receiver.got[1][1] == body, "every attempt sends the same body"
 
 
-async def test_slack_is_told_in_a_sentence_in_which_nothing_is_markup(tmp_path: Path) -> None:
+async def test_a_slack_message_is_one_sentence_with_markup_escaped(tmp_path: Path) -> None:
     async with NotificationReceiver() as receiver:
         await slack(tmp_path, receiver.url).send(VERDICT)
     (body,) = receiver.bodies
@@ -107,32 +107,30 @@ async def test_slack_is_told_in_a_sentence_in_which_nothing_is_markup(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("kind", "said"),
+    ("kind", "sentence"),
     [
         ("revertFailed", "The fault of run t/1/0/n1/1 on n1 could not be reverted: stuck"),
         ("halted", "The cluster was halted from n1 by ops: stuck"),
     ],
 )
-async def test_each_kind_has_its_sentence(tmp_path: Path, kind: str, said: str) -> None:
+async def test_each_kind_has_its_sentence(tmp_path: Path, kind: str, sentence: str) -> None:
     notice = replace(VERDICT, kind=kind, task="t", run="t/1/0/n1/1", node="n1", reason="stuck")
     async with NotificationReceiver() as receiver:
         await webhook(tmp_path, receiver.url).send(notice)
-    assert receiver.bodies[0]["text"] == said
+    assert receiver.bodies[0]["text"] == sentence
 
 
-async def test_the_way_leads_through_the_proxy_of_the_environment(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_http_proxy_of_the_environment_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with NotificationReceiver() as receiver:
         monkeypatch.setenv("http_proxy", receiver.url.removesuffix("/hook"))
         monkeypatch.setenv("no_proxy", "other.example")
         await webhook(tmp_path, "http://127.0.0.1:1/hook").send(VERDICT)
         assert receiver.got[0][0]["Host"] == "127.0.0.1:1"
         monkeypatch.setenv("no_proxy", "127.0.0.1")
-        assert "cannot connect:" in await failure(webhook(tmp_path, "http://127.0.0.1:1/hook"))
+        assert "cannot connect:" in await delivery_error(webhook(tmp_path, "http://127.0.0.1:1/hook"))
 
 
-async def test_a_receiver_may_want_to_hear_of_failures_only(tmp_path: Path) -> None:
+async def test_a_receiver_can_subscribe_to_failures_only(tmp_path: Path) -> None:
     async with NotificationReceiver() as receiver:
         settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
         notifier = Notifier(settings, SystemClock(), CLUSTER, run_probe)
@@ -141,12 +139,12 @@ async def test_a_receiver_may_want_to_hear_of_failures_only(tmp_path: Path) -> N
     assert [body["verdict"] for body in receiver.bodies] == ["failed", "inconclusive", ""]
 
 
-async def test_other_answers_than_yes_are_a_failure(tmp_path: Path) -> None:
+async def test_an_error_status_is_a_failure(tmp_path: Path) -> None:
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         return web.Response(status=500, text="boom")
 
     async with NotificationReceiver(answer) as receiver:
-        assert await failure(webhook(tmp_path, receiver.url)) == "got status 500, expected 2xx"
+        assert await delivery_error(webhook(tmp_path, receiver.url)) == "got status 500, expected 2xx"
 
 
 async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
@@ -156,11 +154,11 @@ async def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
             return web.Response(status=307, headers={"Location": other.url})
 
         async with NotificationReceiver(answer) as receiver:
-            assert "status 307" in await failure(webhook(tmp_path, receiver.url))
+            assert "status 307" in await delivery_error(webhook(tmp_path, receiver.url))
         assert not other.got
 
 
-async def test_one_that_hangs_is_given_up_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hanging_receiver_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "NOTICE_TIMEOUT", 0.3)
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
@@ -168,25 +166,25 @@ async def test_one_that_hangs_is_given_up_in_time(tmp_path: Path, monkeypatch: p
         return web.Response()
 
     async with NotificationReceiver(answer) as receiver:
-        assert await failure(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
+        assert await delivery_error(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
 
 
-async def test_one_that_is_not_there_is_told_in_words(tmp_path: Path) -> None:
-    assert "cannot connect:" in await failure(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
-    assert "resolved" in await failure(webhook(tmp_path, "https://nowhere.invalid/hook"))
+async def test_an_unreachable_receiver_is_explained(tmp_path: Path) -> None:
+    assert "cannot connect:" in await delivery_error(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
+    assert "resolved" in await delivery_error(webhook(tmp_path, "https://nowhere.invalid/hook"))
 
 
-async def test_a_machine_without_room_for_another_thread_tries_again(
+async def test_a_delivery_can_be_retried_after_a_thread_could_not_be_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> None:
+    def fail_to_start(*_: object) -> None:
         raise RuntimeError("can't start new thread")
 
     async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url.replace("127.0.0.1", "localhost"))
         with monkeypatch.context() as patched:
-            patched.setattr(threads, "start_new_thread", full)
-            assert "cannot connect:" in await failure(notifier)
+            patched.setattr(threads, "start_new_thread", fail_to_start)
+            assert "cannot connect:" in await delivery_error(notifier)
         await notifier.send(VERDICT)
 
 
@@ -195,7 +193,7 @@ async def test_a_certificate_is_verified(tmp_path: Path, monkeypatch: pytest.Mon
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
     async with NotificationReceiver(tls=tls) as receiver:
-        assert "certificate is not trusted" in await failure(webhook(tmp_path, receiver.url))
+        assert "certificate is not trusted" in await delivery_error(webhook(tmp_path, receiver.url))
         assert not receiver.got
         monkeypatch.setenv("SSL_CERT_FILE", certificate)
         await webhook(tmp_path, receiver.url).send(VERDICT)
@@ -210,7 +208,7 @@ def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "text", "wrong"),
+    ("kind", "text", "message"),
     [
         (WEBHOOK, "short", "has 5 bytes"),
         (WEBHOOK, "x" * 5000, "expected 16 to 4096"),
@@ -219,8 +217,8 @@ def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
         (SLACK, "ünlesbar SECRET", "found no valid URL"),
     ],
 )
-def test_a_bad_secret_is_refused_without_being_shown(tmp_path: Path, kind: str, text: str, wrong: str) -> None:
-    with pytest.raises(HostEnvironmentError, match=wrong) as caught:
+def test_a_bad_secret_is_refused_without_being_shown(tmp_path: Path, kind: str, text: str, message: str) -> None:
+    with pytest.raises(HostEnvironmentError, match=message) as caught:
         Notifier(NotifierSettings("x", kind, "https://a.b", secret_file(tmp_path, text)), SystemClock(), "", run_probe)
     assert "SECRET" not in str(caught.value)
 

@@ -1,4 +1,4 @@
-"""The health of a node that main works out: nothing that this machine lacks for a moment ends the peer."""
+"""Tests of `NodeHealth`, which the main process computes. A brief shortage of resources must not end the peer."""
 
 from __future__ import annotations
 
@@ -17,47 +17,47 @@ from raftchaos.peer.health import NodeHealth
 from tests.support.fakes.fake_clock import FakeClock
 
 
-async def test_a_machine_that_has_no_file_left_to_open_leaves_its_fullness_unknown(
+async def test_saturation_is_unknown_when_no_file_can_be_opened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = FakeClock()
     health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
 
-    def full() -> dict[str, float]:
+    def fail_to_open() -> dict[str, float]:
         raise OSError(24, "Too many open files")
 
-    monkeypatch.setattr(health._host_sampler, "read", full)
+    monkeypatch.setattr(health._host_sampler, "read", fail_to_open)
     counts = {"type": {"request": (10, 0)}}
     health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
     clock.now += limits.HEALTH_SAMPLE_SECONDS
     health.tick()
     assert (health.sample.number, health.sample.score) == (1, 100.0)
-    found = health.score()
-    assert found is not None
-    assert "saturation" in found.unknown
+    score = health.score()
+    assert score is not None
+    assert "saturation" in score.unknown
 
 
-async def test_what_goes_wrong_under_a_fault_is_explained_by_it(tmp_path: Path) -> None:
+async def test_errors_during_a_fault_are_explained_by_it(tmp_path: Path) -> None:
     clock = FakeClock()
     health = NodeHealth("n", tmp_path, clock=clock, analyst=AnalystProcess(tmp_path, "n", clock), reverting=list)
 
-    def span(errors: int) -> None:
+    def record_sample(errors: int) -> None:
         counts = {"type": {"request": (10, errors)}}
         health.on_bucket(TrafficBucket(int(clock.now), counts=counts, latencies={"": LogHistogram({1: 10})}).encode())
         clock.now += limits.HEALTH_SAMPLE_SECONDS
         health.tick()
 
     def scores() -> list[float | None]:
-        found = health.score(), health.score(unexplained=True)
-        return [None if one is None else one.score for one in found]
+        results = health.score(), health.score(unexplained=True)
+        return [None if health_score is None else health_score.score for health_score in results]
 
     for status in (RunStatus.ACTIVE, RunStatus.SUCCEEDED):
         health.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="n", run="run", data={"to": status}))
-        span(errors=10)  # the fault ends within the second one
-    whole, unexplained = scores()
-    assert whole is not None
-    assert whole < MIN_HEALTHY_SCORE
+        record_sample(errors=10)  # The fault ends within the second sample.
+    overall, unexplained = scores()
+    assert overall is not None
+    assert overall < MIN_HEALTHY_SCORE
     assert unexplained is None
-    span(errors=10)
-    span(errors=10)
+    record_sample(errors=10)
+    record_sample(errors=10)
     assert scores()[1] == scores()[0], "the service has not recovered"

@@ -1,4 +1,4 @@
-"""One key for each data directory, and which certificates for it a peer takes."""
+"""Tests of `PeerIdentity`: each data directory has one key, and only matching certificates are accepted."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ from tests.support.tls.peer_identities import (
     settings,
 )
 
-AT_FIRST: Any = SimpleNamespace(state=ClusterState())
-"""A peer before the first command."""
+INITIAL_CONTEXT: Any = SimpleNamespace(state=ClusterState())
+"""A peer's context before the first command is applied."""
 
 
 def key_in(certificate: x509.Certificate) -> object:
     return certificate.public_key()
 
 
-def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_path: Path) -> None:
+def test_a_peer_that_joins_twice_keeps_its_key_and_its_tls_contexts(tmp_path: Path) -> None:
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b")
     join_cluster(first, joiner)
@@ -46,12 +46,12 @@ def test_a_peer_that_asks_twice_has_one_key_and_goes_on_with_its_contexts(tmp_pa
     leaf = joiner.contexts.leaf
     key = key_in(joiner.certificate)
     join_cluster(first, joiner)
-    assert joiner.contexts is contexts  # the ports and the Raft connections have it
+    assert joiner.contexts is contexts  # The listeners and the Raft connections hold this object.
     assert contexts.leaf != leaf
     assert key_in(joiner.certificate) == key
-    again = peer(tmp_path, "b")
-    again.resume(CLUSTER)
-    assert key_in(again.certificate) == key
+    restarted = peer(tmp_path, "b")
+    restarted.resume(CLUSTER)
+    assert key_in(restarted.certificate) == key
 
 
 @pytest.mark.parametrize("wrong", ["key", "name", "directory", "authority"])
@@ -89,25 +89,25 @@ def test_a_restart_while_the_ca_is_replaced_signs_with_the_one_that_others_trust
     if signs:
         first.renew(new)
     clock.now += 8 * 24 * 3600
-    again = peer(tmp_path, "a", clock)
-    again.resume(CLUSTER)
-    assert again.fingerprint == (new if signs else old).fingerprint
+    restarted = peer(tmp_path, "a", clock)
+    restarted.resume(CLUSTER)
+    assert restarted.fingerprint == (new if signs else old).fingerprint
 
 
-def test_a_peer_without_the_key_of_the_ca_goes_on_with_a_certificate_that_has_ended(tmp_path: Path) -> None:
-    """The others know it, whatever the dates in its certificate; one of them signs it another one."""
+def test_a_peer_without_the_ca_key_starts_with_an_expired_certificate(tmp_path: Path) -> None:
+    """The others recognize the peer regardless of its certificate's dates, and one of them signs a new one."""
     clock = FakeWallClock()
     first = founder(tmp_path, clock=clock)
     joiner = peer(tmp_path, "b", clock)
     join_cluster(first, joiner)
-    for away in (40, -80):
-        clock.now += away * 24 * 3600
-        again = peer(tmp_path, "b", clock)
-        again.resume(CLUSTER)
-        assert again.renewal_due()
+    for days in (40, -80):
+        clock.now += days * 24 * 3600
+        restarted = peer(tmp_path, "b", clock)
+        restarted.resume(CLUSTER)
+        assert restarted.renewal_due()
 
 
-def test_a_peer_whose_clock_differs_by_days_from_that_of_the_signer_does_not_ask_without_end(tmp_path: Path) -> None:
+def test_a_clock_skew_of_days_does_not_cause_endless_renewals(tmp_path: Path) -> None:
     clock = FakeWallClock()
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b", clock)
@@ -119,34 +119,36 @@ def test_a_peer_whose_clock_differs_by_days_from_that_of_the_signer_does_not_ask
     assert not joiner.renewal_due()
 
 
-def broken(*_: object) -> None:
+def raise_os_error(*_: object) -> None:
     raise OSError
 
 
 def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As an observer has none: nobody could join the cluster that it goes on with alone, nor sign its certificate. Also
-    if it is killed amid that."""
+    """An observer has no CA key, so without a new CA its new cluster could neither admit peers nor renew certificates.
+
+    This also works if the peer is killed while it creates the CA.
+    """
     first = founder(tmp_path)
     observer = peer(tmp_path, "b")
     join_cluster(first, observer)
     assert observer.signer() is None
     killed = peer(tmp_path, "b")
-    with monkeypatch.context() as amid:
-        amid.setattr(killed.folder, "write_authorities", broken)
+    with monkeypatch.context() as patch:
+        patch.setattr(killed.folder, "write_authorities", raise_os_error)
         with pytest.raises(OSError):
             killed.resume("d" * 32)
-    alone = peer(tmp_path, "b")
-    alone.resume("d" * 32)
-    authority = alone.signer()
+    survivor = peer(tmp_path, "b")
+    survivor.resume("d" * 32)
+    authority = survivor.signer()
     assert authority is not None
     assert authority.cluster == "d" * 32
-    assert alone.fingerprint == authority.fingerprint
-    again = peer(tmp_path, "b")
-    again.resume("d" * 32)
-    assert again.fingerprint == authority.fingerprint
+    assert survivor.fingerprint == authority.fingerprint
+    restarted = peer(tmp_path, "b")
+    restarted.resume("d" * 32)
+    assert restarted.fingerprint == authority.fingerprint
 
 
-def test_a_certificate_that_its_ca_has_not_signed_like_that_is_damaged(tmp_path: Path) -> None:
+def test_a_stored_certificate_for_another_peer_is_refused_as_damaged(tmp_path: Path) -> None:
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b")
     join_cluster(first, joiner)
@@ -159,26 +161,24 @@ def test_a_certificate_that_its_ca_has_not_signed_like_that_is_damaged(tmp_path:
 def test_a_peer_with_other_certificates_than_the_cluster_is_refused_before_admission(tmp_path: Path) -> None:
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b")
-    where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
-    for identity, request, told in (
+    join_fields = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
+    for identity, request, phrase in (
         (first, "", "has a CA of its own"),
         (None, joiner.certificate_request(), "runs with --insecure"),
     ):
-        access = AccessManager(AT_FIRST, identity)
-        with pytest.raises(Refused, match=f"this cluster {told}, and b requests"):
-            access.validate_join(JoinBody(*where, request=request))
+        access = AccessManager(INITIAL_CONTEXT, identity)
+        with pytest.raises(Refused, match=f"this cluster {phrase}, and b requests"):
+            access.validate_join(JoinBody(*join_fields, request=request))
 
 
-async def test_a_disk_that_hangs_keeps_nobody_waiting_for_a_new_ca(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_ca_rotation_times_out_if_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first = founder(tmp_path)
     written = threading.Event()
     monkeypatch.setattr(first.folder, "write_authority", lambda authority: written.wait(60))
     monkeypatch.setattr(limits, "WRITE_TIMEOUT", 0.05)
     try:
         with pytest.raises(HostEnvironmentError, match="nothing changed"):
-            await AccessManager(AT_FIRST, first).rotate_ca()
+            await AccessManager(INITIAL_CONTEXT, first).rotate_ca()
     finally:
         written.set()
 
@@ -209,7 +209,7 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
     assert JOIN_TOKEN_VARIABLE not in os.environ
 
 
-# ---- what is looked at before anything is written
+# ---- validation before anything is written
 
 
 @pytest.mark.parametrize(
@@ -218,13 +218,13 @@ def test_a_join_token_leaves_the_environment_even_if_it_is_not_used(
 def test_a_join_that_cannot_be_signed_is_refused_before_admission(tmp_path: Path, wrong: dict[str, object]) -> None:
     first = founder(tmp_path)
     joiner = peer(tmp_path, "b")
-    access = AccessManager(AT_FIRST, first)
-    good: dict[str, object] = {"request": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
-    where = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
-    key = access.validate_join(JoinBody(*where, **good))  # type: ignore[arg-type]
+    access = AccessManager(INITIAL_CONTEXT, first)
+    valid_fields: dict[str, object] = {"request": joiner.certificate_request(), "hosts": ("host.example", "10.0.0.1")}
+    join_fields = ("b", "b" * 32, "127.0.0.1:1", "127.0.0.1:2")
+    key = access.validate_join(JoinBody(*join_fields, **valid_fields))  # type: ignore[arg-type]
     assert key == public_key_digest(joiner.folder.key().public_key())
     with pytest.raises(UsageError):
-        access.validate_join(JoinBody(*where, **{**good, **wrong}))  # type: ignore[arg-type]
+        access.validate_join(JoinBody(*join_fields, **{**valid_fields, **wrong}))  # type: ignore[arg-type]
 
 
 def test_the_fingerprint_of_a_cluster_is_that_of_its_ca(tmp_path: Path) -> None:

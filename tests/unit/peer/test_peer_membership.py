@@ -1,4 +1,4 @@
-"""When a starting peer takes itself for a member."""
+"""Tests of when a starting peer considers itself a member of the cluster."""
 
 from __future__ import annotations
 
@@ -38,11 +38,12 @@ def receive_change(replica: PeerReplica, action: str, name: str, *, committed: b
     replica.on_received("a", append_entries(0, (index - 1, 0), [entry], commit=index if committed else 0))
 
 
-async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_path: Path) -> None:
+async def test_a_new_peer_does_not_inherit_the_membership_of_an_earlier_peer_with_its_name(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path), ReplicatedState(), members={"a": "127.0.0.1:1"})
     receive_change(replica, "add", "a")
     receive_change(replica, "add", "b")
-    assert replica.is_member  # so says what it has of the log: one of its name was, before it was removed
+    # The log so far says so, because a peer of the same name was a member before its removal.
+    assert replica.is_member
     assert not is_admitted(replica, NEW)
     replica.nodes = lambda: {"b": replace(NODE, data_directory_id="old")}
     assert not is_admitted(replica, NEW)
@@ -56,7 +57,7 @@ async def test_a_newcomer_does_not_take_the_past_of_its_name_for_its_own(tmp_pat
     await replica.close()
 
 
-async def test_one_that_was_let_in_before_is_a_member(tmp_path: Path) -> None:
+async def test_a_peer_that_was_admitted_before_is_a_member(tmp_path: Path) -> None:
     replica = PeerReplica.join(config(tmp_path / "other"), ReplicatedState(), members={"a": "127.0.0.1:1"})
     receive_change(replica, "add", "b", committed=False)
     assert is_admitted(replica, replace(NEW, was_admitted=True))

@@ -1,4 +1,4 @@
-"""A peer that the others cannot reach is not let in, and nobody is told to start one."""
+"""Tests that an unreachable peer is not admitted, and that the suggested join command starts a reachable one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A peer has its reaper before it has anything else: what a killed start has left on does not wait for the rest."""
+"""Tests that a peer starts its reaper first, so that leftover faults are reverted before the rest of the startup."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.process.procfs import read_process
 from raftchaos.faults.reaper.supervisor import reaper_command
 
-_START = """
+_STARTUP_SCRIPT = """
 import sys, time, types
 from pathlib import Path
 from raftchaos.config import peer_settings
@@ -35,46 +35,50 @@ sys.modules["raftchaos.peer.main"] = types.SimpleNamespace(run=run)
 from raftchaos.peer import run_peer
 run_peer(peer_settings({"name": "a", "data-dir": str(folder)}, None))
 """
-"""A process that is a peer, but for what comes after its first steps: it waits for them."""
+"""A script that runs only the first steps of a peer's startup, and then waits for them to finish."""
 
 
 def start(folder: Path) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([sys.executable, "-c", _START, str(folder)], capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [sys.executable, "-c", _STARTUP_SCRIPT, str(folder)], capture_output=True, text=True, timeout=60
+    )
 
 
 @pytest.fixture
 def journal(tmp_path: Path) -> Iterator[UndoJournal]:
     """A journal with one open run, whose proxy process is gone."""
-    made = UndoJournal(tmp_path)
-    with made.lock(1):
-        made.record_open("t/1/0/a/1", "continuous", [{"do": "proxy.revert", "socket": str(tmp_path / "p"), "key": "k"}])
-    yield made
-    made.close()
+    undo_journal = UndoJournal(tmp_path)
+    with undo_journal.lock(1):
+        undo_journal.record_open(
+            "t/1/0/a/1", "continuous", [{"do": "proxy.revert", "socket": str(tmp_path / "p"), "key": "k"}]
+        )
+    yield undo_journal
+    undo_journal.close()
 
 
-def test_what_was_left_on_is_off_before_the_rest_of_a_peer_begins(tmp_path: Path, journal: UndoJournal) -> None:
-    done = start(tmp_path)
-    assert done.returncode == 0, done.stderr
+def test_leftover_faults_are_reverted_before_the_rest_of_the_peer_starts(tmp_path: Path, journal: UndoJournal) -> None:
+    completed = start(tmp_path)
+    assert completed.returncode == 0, completed.stderr
     assert [record.reverted_by for record in journal.records().values()] == ["reaper"]
 
 
-def test_a_second_peer_leaves_what_the_first_has_on(tmp_path: Path, journal: UndoJournal) -> None:
+def test_a_second_peer_does_not_revert_the_faults_of_the_first(tmp_path: Path, journal: UndoJournal) -> None:
     first = DataDirectory(tmp_path)
     assert "is in use by another peer" in start(tmp_path).stderr
     assert journal.open_records()
     first.close()
 
 
-def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
+def test_a_journal_that_other_users_can_write_is_not_executed(tmp_path: Path) -> None:
     folder = tmp_path / "shared"
     precious = tmp_path / "precious"
     precious.write_text("mine")
-    made = UndoJournal(folder)
+    undo_journal = UndoJournal(folder)
     step = {"do": "resources.end", "token": "x", "cgroup": "", "folder": str(folder / "x"), "files": [str(precious)]}
-    with made.lock(1):
-        made.record_open("t/1/0/a/1", "continuous", [step])
-    made.close()
-    (folder / "undo" / "main").write_text(f"{2**22} 1\n")  # as if its peer was killed
+    with undo_journal.lock(1):
+        undo_journal.record_open("t/1/0/a/1", "continuous", [step])
+    undo_journal.close()
+    (folder / "undo" / "main").write_text(f"{2**22} 1\n")  # Pretend that the peer was killed.
     folder.chmod(0o777)
     assert "other users may be able to read or replace it" in start(folder).stderr
     with pytest.raises(HostEnvironmentError, match="other users may be able to read or replace it"):
@@ -85,16 +89,18 @@ def test_what_others_have_written_is_not_carried_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("by_hand", [False, True])
-def test_what_was_left_on_is_off_even_if_the_data_directory_was_emptied(tmp_path: Path, by_hand: bool) -> None:
+def test_leftover_faults_are_reverted_even_if_the_data_directory_was_deleted(tmp_path: Path, by_hand: bool) -> None:
     folder = tmp_path / "data"
     with subprocess.Popen(["sleep", "60"]) as victim:
-        found = read_process(victim.pid)
-        assert found is not None
+        process = read_process(victim.pid)
+        assert process is not None
         killed = UndoJournal(folder)
         killed.recover(1)
         with killed.lock(1):
             killed.record_open(
-                "t/1/0/a/1", "continuous", [{"do": "processes.resume", "pid": found.pid, "start": found.start_ticks}]
+                "t/1/0/a/1",
+                "continuous",
+                [{"do": "processes.resume", "pid": process.pid, "start": process.start_ticks}],
             )
         victim.send_signal(signal.SIGSTOP)
         killed.close()
@@ -103,9 +109,9 @@ def test_what_was_left_on_is_off_even_if_the_data_directory_was_emptied(tmp_path
             assert revert_all(folder).reverted == ("t/1/0/a/1",)
         else:
             assert start(folder).returncode == 0
-        now = read_process(victim.pid)
-        assert now is not None
-        assert not now.is_stopped
+        resumed = read_process(victim.pid)
+        assert resumed is not None
+        assert not resumed.is_stopped
         victim.kill()
     shutil.rmtree(folder)
     with pytest.raises(NotFound):

@@ -1,4 +1,4 @@
-"""The audit file: complete after kills, rotated, bounded, and honest about what it misses."""
+"""Tests of `AuditFile`: it is complete after kills, rotated and bounded, and it marks missing records as gaps."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from raftchaos import limits
 from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
 from raftchaos.telemetry.audit_file import AuditFile
 
-BY = AuditCaller("ops", "operator", "10.0.0.7", "token:abc")
+CALLER = AuditCaller("ops", "operator", "10.0.0.7", "token:abc")
 
 
 class Trail:
-    """Commands that were decided, and the files of the starts of a peer that keep them."""
+    """The audit records of decided commands, and the audit files that successive starts of a peer open."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -27,14 +27,14 @@ class Trail:
         self._open: list[AuditFile] = []
 
     def decide(self, count: int) -> list[AuditLine]:
-        """Some more commands; their records. Entries between them have none."""
+        """Add `count` commands and return their records. The log entries between them have no record."""
         begin = len(self.records)
         for index in range(2 * begin + 2, 2 * (begin + count) + 2, 2):
-            self.records.append(AuditLine(index, index, BY, "drainNode", {"name": "n1"}, AuditOutcome("ok", "")))
+            self.records.append(AuditLine(index, index, CALLER, "drainNode", {"name": "n1"}, AuditOutcome("ok", "")))
         return self.records[begin:]
 
     def start(self) -> AuditFile:
-        """The file as a start of the peer opens it."""
+        """Open the file as a starting peer does."""
         file = AuditFile(self.folder, on_lost=self._count)
         self._open.append(file)
         return file
@@ -53,185 +53,185 @@ class Trail:
 
 @pytest.fixture
 def trail(tmp_path: Path) -> Iterator[Trail]:
-    made = Trail(tmp_path / "audit")
-    yield made
-    made.close()
+    audit_trail = Trail(tmp_path / "audit")
+    yield audit_trail
+    audit_trail.close()
 
 
-def give(file: AuditFile, records: list[AuditLine]) -> None:
+def enqueue_all(file: AuditFile, records: list[AuditLine]) -> None:
     for record in records:
         file.enqueue(record.index - 2, record)
 
 
-def shown(lines: list[AuditLine]) -> list[int | tuple[int, int]]:
-    """The index of each record, and the two of each gap."""
+def indexes_of(lines: list[AuditLine]) -> list[int | tuple[int, int]]:
+    """Return the index of each record, and the first and last index of each gap."""
     return [line.index if line.gap is None else (line.gap.first, line.gap.last) for line in lines]
 
 
-async def everything(file: AuditFile) -> list[int | tuple[int, int]]:
-    return shown(await file.read(0, 1_000))
+async def read_indexes(file: AuditFile) -> list[int | tuple[int, int]]:
+    return indexes_of(await file.read(0, 1_000))
 
 
-async def test_what_was_taken_is_written_in_order_and_readable_by_its_owner_only(trail: Trail) -> None:
+async def test_records_are_written_in_order_and_readable_by_the_owner_only(trail: Trail) -> None:
     file = trail.start()
-    give(file, trail.decide(50))
+    enqueue_all(file, trail.decide(50))
     assert await file.read(0, 100) == trail.records
     (path,) = trail.files
     assert (path.stat().st_mode & 0o777, trail.folder.stat().st_mode & 0o777) == (0o600, 0o700)
 
 
 async def test_a_start_continues_where_the_last_one_was_killed(trail: Trail) -> None:
-    """The log applies again what the file has already; half a line is what a kill may leave."""
+    """The log replays records that the file already has, and a kill may leave half a line."""
     first = trail.start()
-    give(first, trail.decide(10))
+    enqueue_all(first, trail.decide(10))
     await first.flush()
     with trail.files[0].open("ab") as file:
         file.write(b'{"index":22,"wallMs":')
     second = trail.start()
-    give(second, trail.records[4:] + trail.decide(5))
+    enqueue_all(second, trail.records[4:] + trail.decide(5))
     assert await second.read(0, 100) == trail.records
 
 
-async def test_what_is_full_is_packed_and_a_kill_amid_that_leaves_a_whole_trail(
+async def test_full_files_are_compressed_and_a_kill_during_that_loses_nothing(
     trail: Trail, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
     file = trail.start()
     for _ in range(4):
-        give(file, trail.decide(20))
+        enqueue_all(file, trail.decide(20))
         await file.flush()
     first, *_, newest = files = trail.files
     assert [path.suffix for path in files] == [".gz"] * (len(files) - 1) + [".jsonl"]
     assert (first.stat().st_mode & 0o777, first.stat().st_size < 4_000) == (0o600, True)
     with gzip.open(first) as packed:
-        (trail.folder / first.stem).write_bytes(packed.read())  # it was not removed yet
-    newest.write_bytes(b"")  # it was begun and has no line yet
-    again = trail.start()
-    give(again, trail.records)
-    assert await again.read(0, 100) == trail.records
-    assert await again.read(None, 50) == trail.records[-50:]
-    assert await again.read(9, 50) == trail.records[4:54]
+        (trail.folder / first.stem).write_bytes(packed.read())  # The uncompressed file was not removed yet.
+    newest.write_bytes(b"")  # The newest file was created but has no line yet.
+    reopened = trail.start()
+    enqueue_all(reopened, trail.records)
+    assert await reopened.read(0, 100) == trail.records
+    assert await reopened.read(None, 50) == trail.records[-50:]
+    assert await reopened.read(9, 50) == trail.records[4:54]
 
 
-async def test_a_snapshot_instead_of_the_log_is_told_as_a_gap(trail: Trail) -> None:
+async def test_entries_skipped_by_a_snapshot_are_marked_as_a_gap(trail: Trail) -> None:
     file = trail.start()
-    give(file, trail.decide(3))
+    enqueue_all(file, trail.decide(3))
     trail.decide(4)
-    give(file, trail.decide(3))
-    assert shown(await file.read(None, 10)) == [2, 4, 6, (7, 14), 16, 18, 20]
+    enqueue_all(file, trail.decide(3))
+    assert indexes_of(await file.read(None, 10)) == [2, 4, 6, (7, 14), 16, 18, 20]
 
 
-async def test_it_is_rotated_and_bounded(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_files_are_rotated_and_bounded(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 4_000)
     monkeypatch.setattr(limits, "MAX_AUDIT_FILES", 12)
     file = trail.start()
     for _ in range(60):
-        give(file, trail.decide(10))
+        enqueue_all(file, trail.decide(10))
         await file.flush()
     assert len(trail.files) == limits.MAX_AUDIT_FILES
     assert sum(path.stat().st_size for path in trail.files) < limits.MAX_AUDIT_FILES * 8_000
-    again = trail.start()
-    give(again, trail.decide(1))
-    kept = await again.read(0, 1_000)
-    assert 100 < len(kept) < 500
-    assert kept == trail.records[-len(kept) :]
+    reopened = trail.start()
+    enqueue_all(reopened, trail.decide(1))
+    retained = await reopened.read(0, 1_000)
+    assert 100 < len(retained) < 500
+    assert retained == trail.records[-len(retained) :]
 
 
 async def test_pages_are_read_across_files(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 2_000)
     monkeypatch.setattr(limits, "MAX_AUDIT_BATCH_LINES", 9)
     file = trail.start()
-    give(file, trail.decide(40))
+    enqueue_all(file, trail.decide(40))
     assert await file.read(None, 25) == trail.records[-25:]
     assert len(trail.files) > 2
     after = 0
-    seen = []
+    paged_records = []
     while page := await file.read(after, 7):
-        seen += page
-        after = seen[-1].index
-    assert seen == trail.records
+        paged_records += page
+        after = paged_records[-1].index
+    assert paged_records == trail.records
 
 
-async def test_a_disk_that_takes_nothing_is_counted_and_told_as_a_gap(
+async def test_records_lost_to_a_full_disk_are_counted_and_marked_as_a_gap(
     trail: Trail, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     file = trail.start()
-    give(file, trail.decide(3))
+    enqueue_all(file, trail.decide(3))
     await file.flush()
     write = os.write
 
-    def full(fd: int, data: bytes) -> int:
+    def raise_disk_full(fd: int, data: bytes) -> int:
         write(fd, bytes(data[:30]))
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(os, "write", full)
-    give(file, trail.decide(5))
+    monkeypatch.setattr(os, "write", raise_disk_full)
+    enqueue_all(file, trail.decide(5))
     await file.flush()
     monkeypatch.setattr(os, "write", write)
     assert trail.lost == 5
     assert "No space left" in caplog.text
-    give(file, trail.decide(2))
-    assert await everything(file) == [2, 4, 6, (7, 16), 18, 20]
+    enqueue_all(file, trail.decide(2))
+    assert await read_indexes(file) == [2, 4, 6, (7, 16), 18, 20]
 
 
 async def test_records_beyond_the_queue_are_counted(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_QUEUED_AUDIT_RECORDS", 5)
     file = trail.start()
-    give(file, trail.decide(8))
+    enqueue_all(file, trail.decide(8))
     await file.flush()
     assert trail.lost == 3
-    give(file, trail.decide(1))
-    assert await everything(file) == [2, 4, 6, 8, 10, (11, 16), 18]
+    enqueue_all(file, trail.decide(1))
+    assert await read_indexes(file) == [2, 4, 6, 8, 10, (11, 16), 18]
 
 
-async def test_a_line_that_somebody_has_damaged_is_left_out_and_told(
-    trail: Trail, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_damaged_line_is_skipped_and_logged(trail: Trail, caplog: pytest.LogCaptureFixture) -> None:
     file = trail.start()
-    give(file, trail.decide(5))
+    enqueue_all(file, trail.decide(5))
     await file.flush()
     (path,) = trail.files
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join([*lines[:-1], b"gone\n"]))
-    again = trail.start()
-    give(again, trail.decide(1))
-    assert await everything(again) == [2, 4, 6, 8, (9, 10), 12]
+    reopened = trail.start()
+    enqueue_all(reopened, trail.decide(1))
+    assert await read_indexes(reopened) == [2, 4, 6, 8, (9, 10), 12]
     assert "skipped a damaged line" in caplog.text
 
 
-async def test_a_disk_that_is_full_when_a_new_file_begins(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_at_rotation_leaves_a_gap(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
-    give(file, trail.decide(10))
+    enqueue_all(file, trail.decide(10))
     await file.flush()
     write = os.write
 
-    def full(fd: int, data: bytes) -> int:
+    def raise_disk_full(fd: int, data: bytes) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(os, "write", full)
-    give(file, trail.decide(5))
+    monkeypatch.setattr(os, "write", raise_disk_full)
+    enqueue_all(file, trail.decide(5))
     assert await file.read(0, 20) == trail.records[:10]
     monkeypatch.setattr(os, "write", write)
-    give(file, trail.decide(4))
-    assert (await everything(file))[9:] == [20, (21, 30), 32, 34, 36, 38]
+    enqueue_all(file, trail.decide(4))
+    assert (await read_indexes(file))[9:] == [20, (21, 30), 32, 34, 36, 38]
     assert (len(trail.files), trail.lost) == (2, 5)
 
 
-async def test_without_a_descriptor_it_goes_on_in_the_old_file(trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_without_a_free_descriptor_writing_continues_in_the_old_file(
+    trail: Trail, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "MAX_AUDIT_FILE_BYTES", 1_000)
     file = trail.start()
     with monkeypatch.context() as patched:
-        give(file, trail.decide(10))
+        enqueue_all(file, trail.decide(10))
         await file.flush()
 
-        def none_left(*_: object, **__: object) -> int:
+        def raise_too_many_files(*_: object, **__: object) -> int:
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
-        patched.setattr(os, "open", none_left)
-        give(file, trail.decide(5))
+        patched.setattr(os, "open", raise_too_many_files)
+        enqueue_all(file, trail.decide(5))
         await file.flush()
         assert len(trail.files) == 1
-    give(file, trail.decide(5))
+    enqueue_all(file, trail.decide(5))
     assert await file.read(0, 100) == trail.records
     assert (len(trail.files), trail.lost) == (2, 0)

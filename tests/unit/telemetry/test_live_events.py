@@ -1,4 +1,4 @@
-"""What a peer says in its log of what happens in the cluster."""
+"""Tests of the log lines that a peer writes for cluster events."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "authMethod": "t
 
 
 @pytest.fixture
-def said() -> Iterator[io.StringIO]:
-    """What the peer's log takes, as JSON."""
+def log_output() -> Iterator[io.StringIO]:
+    """The peer's log output, as JSON lines."""
     log = logging.getLogger("raftchaos")
     handler = logging.StreamHandler(io.StringIO())
     handler.setFormatter(logs.JsonLinesFormatter("n1", "main"))
@@ -55,14 +55,14 @@ def said() -> Iterator[io.StringIO]:
         ),
     ],
 )
-def test_an_event_is_a_line(said: io.StringIO, event: Event, line: str) -> None:
+def test_an_event_is_a_line(log_output: io.StringIO, event: Event, line: str) -> None:
     LiveEvents(Meter()).on_event(event, ClusterState())
-    (told,) = map(json.loads, said.getvalue().splitlines())
-    assert told["message"] == line
-    assert told.get("task", "") == event.task
+    (entry,) = map(json.loads, log_output.getvalue().splitlines())
+    assert entry["message"] == line
+    assert entry.get("task", "") == event.task
 
 
-def test_what_becomes_of_a_run_is_said_by_its_node_alone(said: io.StringIO) -> None:
+def test_run_status_events_are_not_logged_cluster_wide(log_output: io.StringIO) -> None:
     event = Event(9, 0, EventType.RUN_STATUS, 5, "t", "t/1/0/n1/1", "n1", {"from": "", "to": "planned"})
     LiveEvents(Meter()).on_event(event, ClusterState())
-    assert not said.getvalue()
+    assert not log_output.getvalue()

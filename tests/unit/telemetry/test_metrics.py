@@ -1,4 +1,4 @@
-"""What /metrics says is what the state says, complete from the start and bounded."""
+"""Tests of /metrics: it matches the state, has every series from the start, and is bounded."""
 
 from __future__ import annotations
 
@@ -38,16 +38,16 @@ Key = tuple[str, tuple[tuple[str, str], ...]]
 
 
 def scrape(metrics: MetricsExporter) -> dict[Key, float]:
-    """The samples by name and labels. Fails if a family or a sample stands twice."""
-    found: dict[Key, float] = {}
+    """Return the samples by name and labels. Fail if a family or a sample occurs twice."""
+    samples: dict[Key, float] = {}
     families = list(text_string_to_metric_families(metrics.text()))
     assert len({family.name for family in families}) == len(families)
     for family in families:
         for sample in family.samples:
             key = (sample.name, tuple(sorted(sample.labels.items())))
-            assert key not in found
-            found[key] = sample.value
-    return found
+            assert key not in samples
+            samples[key] = sample.value
+    return samples
 
 
 def key(name: str, **labels: str) -> Key:
@@ -56,10 +56,10 @@ def key(name: str, **labels: str) -> Key:
 
 @pytest.fixture
 def source() -> FakeMetricsSource:
-    made = FakeMetricsSource()
-    made.do(commands.LeaderStarted(TERM, "node-1"))
-    made.register("node-1", "node-2")
-    return made
+    fake_source = FakeMetricsSource()
+    fake_source.do(commands.LeaderStarted(TERM, "node-1"))
+    fake_source.register("node-1", "node-2")
+    return fake_source
 
 
 @pytest.fixture
@@ -88,18 +88,18 @@ def test_every_metric_of_the_catalogue_is_exported_and_no_other(metrics: Metrics
 
 
 def test_every_known_value_is_there_from_the_start_with_0(metrics: MetricsExporter) -> None:
-    found = scrape(metrics)
+    samples = scrape(metrics)
     for metric in METRICS:
         if metric.type == "counter" and metric.labels and all(isinstance(v, tuple) for v in metric.labels.values()):
-            series = [value for (name, _), value in found.items() if name == metric.name]
+            series = [value for (name, _), value in samples.items() if name == metric.name]
             size = 1
             for values in metric.labels.values():
                 size *= len(values)
             assert len(series) == size
             if not metric.name.startswith(("raftchaos_process_", "raftchaos_chaos_events_")):
                 assert not any(series), metric.name
-    assert found[key("raftchaos_failed_steps_total")] == 0
-    assert found[key("raftchaos_node_heartbeat_total", node="node-2")] == 0
+    assert samples[key("raftchaos_failed_steps_total")] == 0
+    assert samples[key("raftchaos_node_heartbeat_total", node="node-2")] == 0
 
 
 def test_nodes_are_one_gauge_a_status_and_end_with_the_node(
@@ -107,66 +107,66 @@ def test_nodes_are_one_gauge_a_status_and_end_with_the_node(
 ) -> None:
     source.do(commands.NodeFailed(TERM, "node-2", 1))
     counts.heartbeat("node-2")
-    found = scrape(metrics)
-    assert found[key("raftchaos_node_status", node="node-2", status="failed")] == 1
-    assert found[key("raftchaos_node_status", node="node-2", status="active")] == 0
-    assert found[key("raftchaos_node_heartbeat_total", node="node-2")] == 1
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_node_status", node="node-2", status="failed")] == 1
+    assert samples[key("raftchaos_node_status", node="node-2", status="active")] == 0
+    assert samples[key("raftchaos_node_heartbeat_total", node="node-2")] == 1
     source.do(commands.RemoveNode("node-2"))
     assert not [name for name, labels in scrape(metrics) if ("node", "node-2") in labels]
 
 
-def test_the_peer_and_its_raft(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
-    found = scrape(metrics)
-    assert found[key("raftchaos_leader_term")] == TERM
-    assert found[key("raftchaos_is_leader")] == 1
-    assert found[key("raftchaos_raft_quorum")] == 1
-    assert found[key("raftchaos_raft_voters_reachable")] == 2
-    assert found[key("raftchaos_raft_quorum_margin")] == 0
-    assert found[key("raftchaos_raft_link", node="node-1", peer="node-2")] == 1
-    assert found[key("raftchaos_raft_link", node="node-1", peer="node-3")] == 0
-    assert found[key("raftchaos_raft_applied_index")] == 8
-    assert found[key("raftchaos_raft_apply_lag_entries")] == 1
-    assert found[key("raftchaos_raft_log_entries")] == 7
-    assert found[key("raftchaos_raft_election_timeout_seconds")] == 0.3
-    assert math.isnan(found[key("raftchaos_lease_age_seconds")])
-    assert found[key("raftchaos_process_open_fds", component="main")] == 20
-    assert found[key("raftchaos_process_restarts_total", component="proxy")] == 1
-    assert found[key("raftchaos_process_cpu_seconds_total", component="main")] == 1.5
-    assert found[key("raftchaos_process_resident_memory_bytes", component="proxy")] == 0
-    assert found[key("raftchaos_halted")] == 0
+def test_the_metrics_of_the_peer_and_of_raft(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_leader_term")] == TERM
+    assert samples[key("raftchaos_is_leader")] == 1
+    assert samples[key("raftchaos_raft_quorum")] == 1
+    assert samples[key("raftchaos_raft_voters_reachable")] == 2
+    assert samples[key("raftchaos_raft_quorum_margin")] == 0
+    assert samples[key("raftchaos_raft_link", node="node-1", peer="node-2")] == 1
+    assert samples[key("raftchaos_raft_link", node="node-1", peer="node-3")] == 0
+    assert samples[key("raftchaos_raft_applied_index")] == 8
+    assert samples[key("raftchaos_raft_apply_lag_entries")] == 1
+    assert samples[key("raftchaos_raft_log_entries")] == 7
+    assert samples[key("raftchaos_raft_election_timeout_seconds")] == 0.3
+    assert math.isnan(samples[key("raftchaos_lease_age_seconds")])
+    assert samples[key("raftchaos_process_open_fds", component="main")] == 20
+    assert samples[key("raftchaos_process_restarts_total", component="proxy")] == 1
+    assert samples[key("raftchaos_process_cpu_seconds_total", component="main")] == 1.5
+    assert samples[key("raftchaos_process_resident_memory_bytes", component="proxy")] == 0
+    assert samples[key("raftchaos_halted")] == 0
     source.halts.append(HaltRecord("h-1", "", "node-1", NOW_MS))
     assert scrape(metrics)[key("raftchaos_halted")] == 1
 
 
-def test_a_running_task_shows_its_step_and_how_far_it_is(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+def test_a_running_task_shows_its_step_and_progress(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.submit("t-1")
     assert scrape(metrics)[key("raftchaos_tasks", status="pending")] == 1
     source.run_first_step("t-1")
-    found = scrape(metrics)
-    assert found[key("raftchaos_task_status", task="t-1", status="running")] == 1
-    assert found[key("raftchaos_task_status", task="t-1", status="failed")] == 0
-    assert found[key("raftchaos_orchestration_step", task="t-1")] == 1
-    assert found[key("raftchaos_running_tasks", mode="parallel")] == 1
-    assert found[key("raftchaos_running_tasks", mode="sequential")] == 0
-    assert found[key("raftchaos_orchestration_iteration", task="t-1")] == 1
-    assert found[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 5
-    assert found[key("raftchaos_step_status", task="t-1", status="running")] == 1
-    assert found[key("raftchaos_step_status", task="t-1", status="waiting")] == 1
-    assert found[key("raftchaos_blast_radius_nodes")] == 1
-    assert found[key("raftchaos_blast_radius_limit_nodes")] == 2
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_task_status", task="t-1", status="running")] == 1
+    assert samples[key("raftchaos_task_status", task="t-1", status="failed")] == 0
+    assert samples[key("raftchaos_orchestration_step", task="t-1")] == 1
+    assert samples[key("raftchaos_running_tasks", mode="parallel")] == 1
+    assert samples[key("raftchaos_running_tasks", mode="sequential")] == 0
+    assert samples[key("raftchaos_orchestration_iteration", task="t-1")] == 1
+    assert samples[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 5
+    assert samples[key("raftchaos_step_status", task="t-1", status="running")] == 1
+    assert samples[key("raftchaos_step_status", task="t-1", status="waiting")] == 1
+    assert samples[key("raftchaos_blast_radius_nodes")] == 1
+    assert samples[key("raftchaos_blast_radius_limit_nodes")] == 2
     # Half of one of two steps on one of two nodes.
-    assert found[key("raftchaos_orchestration_progress", task="t-1")] == pytest.approx(0.125)
+    assert samples[key("raftchaos_orchestration_progress", task="t-1")] == pytest.approx(0.125)
 
 
 def test_an_ended_task_counts_by_its_result(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.submit("t-1", mode="sequential")
     source.do(commands.CancelTask("t-1"))
     source.do(commands.FinishTask(TERM, "t-1"))
-    found = scrape(metrics)
-    assert found[key("raftchaos_task_completed_total", result="cancelled", mode="sequential")] == 1
-    assert found[key("raftchaos_task_status", task="t-1", status="cancelled")] == 1
-    assert found[key("raftchaos_tasks", status="cancelled")] == 1
-    assert not [name for name, labels in found if "progress" in name and ("task", "t-1") in labels]
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_task_completed_total", result="cancelled", mode="sequential")] == 1
+    assert samples[key("raftchaos_task_status", task="t-1", status="cancelled")] == 1
+    assert samples[key("raftchaos_tasks", status="cancelled")] == 1
+    assert not [name for name, labels in samples if "progress" in name and ("task", "t-1") in labels]
 
 
 def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
@@ -176,13 +176,15 @@ def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: Metrics
         source.do(commands.FinishTask(TERM, f"t-{number}"))
     for number in range(30):
         source.submit(f"u-{number}")
-    found = scrape(metrics)
-    tasks = {dict(labels)["task"] for name, labels in found if name == "raftchaos_task_status"}
+    samples = scrape(metrics)
+    tasks = {dict(labels)["task"] for name, labels in samples if name == "raftchaos_task_status"}
     assert tasks == {f"t-{number}" for number in range(20, limits.MAX_TASK_SERIES + 20)}
-    assert found[key("raftchaos_tasks", status="pending")] == 30
+    assert samples[key("raftchaos_tasks", status="pending")] == 30
 
 
-def test_faults_on_and_counted(source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters) -> None:
+def test_active_faults_and_fault_counters(
+    source: FakeMetricsSource, metrics: MetricsExporter, counts: PeerCounters
+) -> None:
     source.faults = [ActiveFault("r", "latency", "proxy:p"), ActiveFault("r", "of the future", "x")]
     counts.fault_injected("latency")
     counts.fault_injected("' or a flood of names")
@@ -190,31 +192,31 @@ def test_faults_on_and_counted(source: FakeMetricsSource, metrics: MetricsExport
     counts.step_failed()
     counts.event("taskStatus")
     counts.event("unheard of")
-    found = scrape(metrics)
-    assert found[key("raftchaos_active_faults", fault="latency")] == 1
-    assert found[key("raftchaos_active_faults", fault="other")] == 1
-    assert found[key("raftchaos_fault_injections_total", fault="latency")] == 1
-    assert found[key("raftchaos_fault_injections_total", fault="other")] == 1
-    assert found[key("raftchaos_fault_effect_total", fault="latency")] == 12
-    assert found[key("raftchaos_failed_steps_total")] == 1
-    assert found[key("raftchaos_chaos_events_total", type="taskStatus")] == 1
-    assert found[key("raftchaos_chaos_events_total", type="other")] == 1
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_active_faults", fault="latency")] == 1
+    assert samples[key("raftchaos_active_faults", fault="other")] == 1
+    assert samples[key("raftchaos_fault_injections_total", fault="latency")] == 1
+    assert samples[key("raftchaos_fault_injections_total", fault="other")] == 1
+    assert samples[key("raftchaos_fault_effect_total", fault="latency")] == 12
+    assert samples[key("raftchaos_failed_steps_total")] == 1
+    assert samples[key("raftchaos_chaos_events_total", type="taskStatus")] == 1
+    assert samples[key("raftchaos_chaos_events_total", type="other")] == 1
 
 
 def test_histograms_add_up(metrics: MetricsExporter, counts: PeerCounters) -> None:
     for seconds in (0.001, 0.003, 0.7, 99.0, -1.0):
         counts.committed(seconds)
     counts.loop_late(0.02)
-    found = scrape(metrics)
-    assert found[key("raftchaos_raft_commit_seconds_bucket", le="0.001")] == 2
-    assert found[key("raftchaos_raft_commit_seconds_bucket", le="1.0")] == 4
-    assert found[key("raftchaos_raft_commit_seconds_bucket", le="+Inf")] == 5
-    assert found[key("raftchaos_raft_commit_seconds_count")] == 5
-    assert found[key("raftchaos_raft_commit_seconds_sum")] == pytest.approx(99.704)
-    assert found[key("raftchaos_event_loop_late_seconds_count")] == 1
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="0.001")] == 2
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="1.0")] == 4
+    assert samples[key("raftchaos_raft_commit_seconds_bucket", le="+Inf")] == 5
+    assert samples[key("raftchaos_raft_commit_seconds_count")] == 5
+    assert samples[key("raftchaos_raft_commit_seconds_sum")] == pytest.approx(99.704)
+    assert samples[key("raftchaos_event_loop_late_seconds_count")] == 1
 
 
-def test_everything_that_parts_count_is_kept() -> None:
+def test_peer_counters_implement_every_method_of_the_meter() -> None:
     assert {name for name in vars(Meter) if not name.startswith("_")} <= vars(PeerCounters).keys()
 
 
@@ -224,7 +226,7 @@ def test_the_lease_is_as_old_as_the_ping_that_renewed_it(source: FakeMetricsSour
     assert scrape(metrics)[key("raftchaos_lease_age_seconds")] == 1.5
 
 
-def test_only_a_leader_tells_who_is_behind(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_behind_entries"]
     source.members_behind = {"node-2": 3}
     assert scrape(metrics)[key("raftchaos_raft_member_behind_entries", node="node-2")] == 3
@@ -237,10 +239,10 @@ def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, met
         peer.machine.restore(start)
         for number in range(20):
             peer.submit(f"t-{number}")
-    found = scrape(metrics)
-    assert found[key("raftchaos_raft_state_hash_index")] == 16
-    mine = found[key("raftchaos_raft_state_hash")]
-    assert mine == int(mine) > 0
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_raft_state_hash_index")] == 16
+    state_hash = samples[key("raftchaos_raft_state_hash")]
+    assert state_hash == int(state_hash) > 0
     assert other.checkpoint == source.checkpoint
     third = FakeMetricsSource()
     third.machine.restore(source.machine.snapshot())
@@ -252,9 +254,7 @@ def test_peers_hash_their_state_at_the_same_index(source: FakeMetricsSource, met
     assert third.checkpoint[1] != source.checkpoint[1]
 
 
-def test_what_is_wanted_and_what_is_there_stand_side_by_side(
-    source: FakeMetricsSource, metrics: MetricsExporter
-) -> None:
+def test_wanted_and_observed_faults_are_both_exported(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     source.drift_report = DriftReport(
         (
             ObservedFault("r", "latency", "proxy:a", True, ""),
@@ -265,13 +265,13 @@ def test_what_is_wanted_and_what_is_there_stand_side_by_side(
         (ObservedFault.MISSING, ObservedFault.LEFT_OVER),
         1,
     )
-    found = scrape(metrics)
-    assert found[key("raftchaos_wanted_faults", fault="latency")] == 2
-    assert found[key("raftchaos_observed_faults", fault="latency")] == 1
-    assert found[key("raftchaos_observed_faults", fault="packet_loss")] == 1
-    assert found[key("raftchaos_fault_mismatches", kind="missing")] == 1
-    assert found[key("raftchaos_fault_mismatches", kind="unreadable")] == 0
-    assert found[key("raftchaos_orphaned_faults")] == 1
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_wanted_faults", fault="latency")] == 2
+    assert samples[key("raftchaos_observed_faults", fault="latency")] == 1
+    assert samples[key("raftchaos_observed_faults", fault="packet_loss")] == 1
+    assert samples[key("raftchaos_fault_mismatches", kind="missing")] == 1
+    assert samples[key("raftchaos_fault_mismatches", kind="unreadable")] == 0
+    assert samples[key("raftchaos_orphaned_faults")] == 1
 
 
 def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
@@ -285,18 +285,18 @@ def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExport
         source.traffic.request_latencies.add(latency_ms)
     source.traffic.injected_delays.add(299.0)
     source.traffic.protocols["tls"] = 4
-    found = scrape(metrics)
-    assert found[key("raftchaos_latency_observed_seconds_bucket", le="0.005")] == 1
-    assert found[key("raftchaos_latency_observed_seconds_bucket", le="0.5")] == 3
-    assert found[key("raftchaos_latency_observed_seconds_sum")] == pytest.approx(0.603, rel=0.01)
-    assert found[key("raftchaos_latency_injected_seconds_count")] == 1
-    assert found[key("raftchaos_rate_limit_violations_total")] == 2
-    assert found[key("raftchaos_endpoint_affected_total", endpoint="GET /a")] == 3
-    assert found[key("raftchaos_endpoint_affected_total", endpoint="other")] == 0
-    assert found[key("raftchaos_protocol_events_total", protocol="tls")] == 4
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.005")] == 1
+    assert samples[key("raftchaos_latency_observed_seconds_bucket", le="0.5")] == 3
+    assert samples[key("raftchaos_latency_observed_seconds_sum")] == pytest.approx(0.603, rel=0.01)
+    assert samples[key("raftchaos_latency_injected_seconds_count")] == 1
+    assert samples[key("raftchaos_rate_limit_violations_total")] == 2
+    assert samples[key("raftchaos_endpoint_affected_total", endpoint="GET /a")] == 3
+    assert samples[key("raftchaos_endpoint_affected_total", endpoint="other")] == 0
+    assert samples[key("raftchaos_protocol_events_total", protocol="tls")] == 4
 
 
-def test_a_forecast_stands_beside_what_came(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
+def test_a_forecast_is_exported_with_its_outcome(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     detections = LogHistogram()
     detections.add(70_000)
     due = Insight("error_ratio", 0.0, 60.0, 60.0, 0.1, 0.0, 0.2, "", actual=0.15)
@@ -308,16 +308,16 @@ def test_a_forecast_stands_beside_what_came(source: FakeMetricsSource, metrics: 
         pending_insights={"disk_percent": replace(due, metric="disk_percent", crossing_probability=0.3)},
         detection_delays=detections.pack(),
     )
-    found = scrape(metrics)
-    band = [found[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
+    samples = scrape(metrics)
+    band = [samples[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
     assert band == [0.0, 0.15, 0.2]
-    assert math.isnan(found[key("raftchaos_forecast_predicted", metric="latency_p95")])
-    assert found[key("raftchaos_forecast_crossing_probability", metric="disk_percent")] == 0.3
-    assert found[key("raftchaos_forecast_coverage_ratio")] == 0.75
-    assert found[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
-    assert math.isnan(found[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
-    assert found[key("raftchaos_forecast_failures_total", reason="gaps")] == 2
-    assert found[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
+    assert math.isnan(samples[key("raftchaos_forecast_predicted", metric="latency_p95")])
+    assert samples[key("raftchaos_forecast_crossing_probability", metric="disk_percent")] == 0.3
+    assert samples[key("raftchaos_forecast_coverage_ratio")] == 0.75
+    assert samples[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
+    assert math.isnan(samples[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
+    assert samples[key("raftchaos_forecast_failures_total", reason="gaps")] == 2
+    assert samples[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
 
 
 def test_tasks_and_steps_are_timed_from_their_events(
@@ -327,33 +327,33 @@ def test_tasks_and_steps_are_timed_from_their_events(
     source.machine.events.subscribe(events.append)
     live = LiveEvents(counts)
 
-    def tell() -> None:
+    def deliver_events() -> None:
         while events:
             live.on_event(events.pop(0), source.state)
 
     source.submit("t-1", mode="sequential")
     run = source.run_first_step("t-1")
-    tell()
+    deliver_events()
     source.do(commands.RunFinished(run, "node-1", 1, "failed", "broken", []), at_ms=NOW_MS + 8_000)
-    tell()
+    deliver_events()
     source.do(commands.CancelTask("t-1"), at_ms=NOW_MS + 9_000)
-    tell()
+    deliver_events()
     source.do(commands.FinishTask(TERM, "t-1"), at_ms=NOW_MS + 20_000)
-    tell()
-    found = scrape(metrics)
-    assert found[key("raftchaos_failed_steps_total")] == 1
-    assert found[key("raftchaos_step_duration_seconds_sum", result="failed")] == 8
-    assert found[key("raftchaos_task_duration_seconds_sum", mode="sequential")] == 20
-    assert found[key("raftchaos_task_duration_seconds_count", mode="parallel")] == 0
-    assert found[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 20
-    assert found[key("raftchaos_chaos_events_total", type="taskStatus")] >= 3
+    deliver_events()
+    samples = scrape(metrics)
+    assert samples[key("raftchaos_failed_steps_total")] == 1
+    assert samples[key("raftchaos_step_duration_seconds_sum", result="failed")] == 8
+    assert samples[key("raftchaos_task_duration_seconds_sum", mode="sequential")] == 20
+    assert samples[key("raftchaos_task_duration_seconds_count", mode="parallel")] == 0
+    assert samples[key("raftchaos_orchestration_duration_seconds", task="t-1")] == 20
+    assert samples[key("raftchaos_chaos_events_total", type="taskStatus")] >= 3
 
 
 def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: FakeMetricsSource, counts: PeerCounters) -> None:
     events: list[Event] = []
     source.machine.events.subscribe(events.append)
     live = LiveEvents(counts)
-    seen = []
+    counts_after_each_run = []
     source.register("node-3")
     source.submit("t-1")
     runs = {node: source.run_first_step("t-1", node) for node in ("node-1", "node-2", "node-3")}
@@ -361,8 +361,8 @@ def test_a_step_fails_at_its_first_node_and_ends_with_its_last(source: FakeMetri
         source.do(commands.RunFinished(runs[node], node, 1, status, "", []))
         while events:
             live.on_event(events.pop(0), source.state)
-        seen.append((counts.failed_steps, counts.step_durations["failed"].cumulative()[-1]))
-    assert seen == [(0, 0), (1, 0), (1, 1)]
+        counts_after_each_run.append((counts.failed_steps, counts.step_durations["failed"].cumulative()[-1]))
+    assert counts_after_each_run == [(0, 0), (1, 0), (1, 1)]
 
 
 @pytest.mark.parametrize("end", [commands.CancelTask("t-1"), commands.Halt("halt-1", "enough", "node-1")])
@@ -380,7 +380,7 @@ def test_a_step_that_a_person_ends_has_not_failed(
     for event in events:
         live.on_event(event, source.state)
     assert counts.failed_steps == 0
-    assert not any(each.cumulative()[-1] for each in counts.step_durations.values())
+    assert not any(histogram.cumulative()[-1] for histogram in counts.step_durations.values())
 
 
 def test_leaders_that_take_over_are_counted(
@@ -398,18 +398,18 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
         Operation("db", f"select t{n}", 1, 0, LogHistogram()) for n in range(limits.MAX_OPERATION_NAMES)
     ]
     text = MetricsExporter(source, FixedClock(), counts).text()
-    found = [line for line in text.splitlines() if not line.startswith("#")]
+    sample_lines = [line for line in text.splitlines() if not line.startswith("#")]
     bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
-    assert bound - limits.MAX_VOTERS <= len(found) <= bound  # this source names fewer voters
+    assert bound - limits.MAX_VOTERS <= len(sample_lines) <= bound  # This source has fewer voters than the maximum.
     assert len(text) < 1024 * 1024
 
 
 def test_promtool_takes_the_exposition(metrics: MetricsExporter, require: Callable[[bool, str], None]) -> None:
     require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
-    done = subprocess.run(
+    promtool = subprocess.run(
         ["promtool", "check", "metrics"], input=metrics.text(), capture_output=True, text=True, timeout=30, check=False
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert promtool.returncode == 0, promtool.stdout + promtool.stderr
 
 
 def test_uses_are_read_from_dashboards_and_rules(tmp_path: Path) -> None:

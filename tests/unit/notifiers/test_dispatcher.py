@@ -1,4 +1,4 @@
-"""At least once, under one id, whoever leads; and a receiver that fails keeps nobody but itself."""
+"""Tests of `NoticeDispatcher`: at-least-once delivery under a stable ID across failovers, and isolated receivers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CLUSTER = "c" * 32
 
 
 class Peer:
-    """One peer's replica and its couriers."""
+    """A peer's replica and its dispatchers."""
 
     def __init__(self, network: InMemoryNetwork, name: str) -> None:
         self.name = name
@@ -37,8 +37,8 @@ class Peer:
         self.counts = PeerCounters()
         self.tasks: list[asyncio.Task[None]] = []
 
-    def courier(self, notifier: Notifier) -> None:
-        made = NoticeDispatcher(
+    def start_dispatcher(self, notifier: Notifier) -> None:
+        dispatcher = NoticeDispatcher(
             notifier,
             replicated=self.log,
             is_active_leader=lambda: self.log.status().leader_ready,
@@ -47,7 +47,7 @@ class Peer:
             clock=SystemClock(),
             meter=self.counts,
         )
-        self.tasks.append(asyncio.create_task(made.run()))
+        self.tasks.append(asyncio.create_task(dispatcher.run()))
 
     async def stop(self) -> None:
         for task in self.tasks:
@@ -56,8 +56,8 @@ class Peer:
         self.tasks = []
 
 
-class World:
-    """A cluster in memory with real receivers."""
+class NoticeCluster:
+    """An in-memory cluster with real HTTP receivers."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -65,34 +65,34 @@ class World:
         self.peers = {name: Peer(self.network, name) for name in ("a", "b", "c")}
         self.halts = 0
 
-    def do(self, command: Command) -> None:
+    def commit(self, command: Command) -> None:
         self.network.append(f"t:1:{len(self.network.log)}", encode(command))
 
-    def tell(self, **receivers: NotificationReceiver) -> None:
-        """All peers know these receivers."""
+    def register(self, **receivers: NotificationReceiver) -> None:
+        """Register all peers with these receivers, and start their dispatchers."""
         self.receivers = receivers
         for name, peer in self.peers.items():
-            self.do(RegisterNode(name, 1, f"dir-{name}", "", "", notifiers=list(receivers)))
+            self.commit(RegisterNode(name, 1, f"dir-{name}", "", "", notifiers=list(receivers)))
             self.serve(peer)
 
     def serve(self, peer: Peer) -> None:
-        """This start of a peer hands notices to the receivers."""
+        """Start a dispatcher for each receiver on this incarnation of a peer."""
         for key, receiver in self.receivers.items():
             settings = NotifierSettings(key, WEBHOOK, receiver.url, secret_file(self.folder, "s" * 32, key))
-            peer.courier(Notifier(settings, SystemClock(), CLUSTER, run_probe))
+            peer.start_dispatcher(Notifier(settings, SystemClock(), CLUSTER, run_probe))
 
     def halt(self, count: int = 1) -> None:
-        """Something happens that must not be missed."""
+        """Commit `count` halts, each of which causes a notice."""
         for _ in range(count):
             self.halts += 1
-            self.do(Halt(f"h{self.halts}", f"{self.halts}", "a"))
+            self.commit(Halt(f"h{self.halts}", f"{self.halts}", "a"))
 
     async def kill(self, name: str) -> None:
         await self.peers[name].stop()
         self.network.kill(name)
 
-    async def all_known(self) -> None:
-        """Until no peer's state keeps a notice of what has happened."""
+    async def wait_until_delivered(self) -> None:
+        """Wait until no live peer's state has a pending notice."""
         await until(
             lambda: all(
                 peer.machine.applied_index == len(self.network.log) and not peer.machine.state.notices
@@ -103,111 +103,111 @@ class World:
     def alive(self) -> list[Peer]:
         return [peer for peer in self.peers.values() if not peer.log.stopped]
 
-    def told(self) -> list[NoticesDelivered]:
-        found = (decode(entry.command) for entry in self.network.log)
-        return [command for command in found if isinstance(command, NoticesDelivered)]
+    def delivery_commands(self) -> list[NoticesDelivered]:
+        commands = (decode(entry.command) for entry in self.network.log)
+        return [command for command in commands if isinstance(command, NoticesDelivered)]
 
 
 @asynccontextmanager
-async def world_with(folder: Path, **receivers: NotificationReceiver) -> AsyncIterator[World]:
+async def cluster_with(folder: Path, **receivers: NotificationReceiver) -> AsyncIterator[NoticeCluster]:
     async with AsyncExitStack() as stack:
         for receiver in receivers.values():
             await stack.enter_async_context(receiver)
-        world = World(folder)
-        world.tell(**receivers)
+        cluster = NoticeCluster(folder)
+        cluster.register(**receivers)
         try:
-            yield world
+            yield cluster
         finally:
-            for peer in world.peers.values():
+            for peer in cluster.peers.values():
                 await peer.stop()
 
 
-async def test_only_the_leader_tells_and_each_notice_once(tmp_path: Path) -> None:
+async def test_only_the_leader_delivers_and_each_notice_is_sent_once(tmp_path: Path) -> None:
     receiver = NotificationReceiver()
-    async with world_with(tmp_path, pager=receiver) as world:
-        world.halt(3)
-        await world.all_known()
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt(3)
+        await cluster.wait_until_delivered()
         assert [body["reason"] for body in receiver.bodies] == ["1", "2", "3"]
         assert len(set(receiver.ids)) == 3
-        sent = {name: peer.counts.notice_attempts["webhook", "sent"] for name, peer in world.peers.items()}
+        sent = {name: peer.counts.notice_attempts["webhook", "sent"] for name, peer in cluster.peers.items()}
         assert sent == {"a": 3, "b": 0, "c": 0}
-        assert world.peers["a"].counts.notice_attempts["webhook", "failed"] == 0
+        assert cluster.peers["a"].counts.notice_attempts["webhook", "failed"] == 0
 
 
 async def test_a_backlog_takes_few_commands(tmp_path: Path) -> None:
     receiver = NotificationReceiver()
-    async with world_with(tmp_path, pager=receiver) as world:
-        world.halt(100)
-        await world.all_known()
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt(100)
+        await cluster.wait_until_delivered()
         assert len(receiver.got) == 100
-        assert len(world.told()) <= 20
+        assert len(cluster.delivery_commands()) <= 20
 
 
-async def test_a_leader_that_dies_between_the_delivery_and_its_record(tmp_path: Path) -> None:
-    """The receiver has it and the log does not know: the next leader delivers it again under the same id."""
-    world: World
+async def test_a_notice_is_sent_again_if_the_leader_dies_before_recording_its_delivery(tmp_path: Path) -> None:
+    """The receiver has the notice but the log does not record that, so the next leader resends it with the same ID."""
+    cluster: NoticeCluster
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
         if len(receiver.got) == 1:
-            world.network.kill("a")
+            cluster.network.kill("a")
         return web.Response()
 
     receiver = NotificationReceiver(answer)
-    async with world_with(tmp_path, pager=receiver) as world:
-        world.halt()
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt()
         await receiver.wait(lambda ids: len(ids) == 2)
-        await world.all_known()
+        await cluster.wait_until_delivered()
     assert receiver.ids[0] == receiver.ids[1]
     assert receiver.bodies[0] == receiver.bodies[1]
-    assert world.peers["b"].counts.notice_attempts["webhook", "sent"] == 1
+    assert cluster.peers["b"].counts.notice_attempts["webhook", "sent"] == 1
 
 
-async def test_what_happened_while_nobody_led_is_told_by_the_next_leader(tmp_path: Path) -> None:
+async def test_notices_from_a_period_without_a_leader_are_sent_by_the_next_leader(tmp_path: Path) -> None:
     receiver = NotificationReceiver()
-    async with world_with(tmp_path, pager=receiver) as world:
-        await world.kill("a")
-        await world.kill("b")
-        world.halt(2)
-        world.peers["b"] = Peer(world.network, "b")
-        world.serve(world.peers["b"])
-        await world.all_known()
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        await cluster.kill("a")
+        await cluster.kill("b")
+        cluster.halt(2)
+        cluster.peers["b"] = Peer(cluster.network, "b")
+        cluster.serve(cluster.peers["b"])
+        await cluster.wait_until_delivered()
         assert [body["reason"] for body in receiver.bodies] == ["1", "2"]
 
 
-async def test_a_receiver_that_fails_gets_it_later_and_nothing_waits_behind_it(
+async def test_a_failed_notice_is_retried_without_blocking_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "NOTICE_RETRY_DELAY", 0.05)
-    bad = True
+    failing = True
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
-        return web.Response(status=500 if bad and body["reason"] == "1" else 200)
+        return web.Response(status=500 if failing and body["reason"] == "1" else 200)
 
     receiver = NotificationReceiver(answer)
-    async with world_with(tmp_path, pager=receiver) as world:
-        world.halt(3)
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt(3)
         await receiver.wait(lambda ids: len(ids) >= 6)
         assert [body["reason"] for body in receiver.bodies[:4]] == ["1", "2", "3", "1"]
-        bad = False
-        await world.all_known()
+        failing = False
+        await cluster.wait_until_delivered()
         assert receiver.bodies[-1]["reason"] == "1"
-        counts = world.peers["a"].counts.notice_attempts
+        counts = cluster.peers["a"].counts.notice_attempts
         assert counts["webhook", "sent"] == 3
         assert counts["webhook", "failed"] == len(receiver.got) - 3
 
 
-async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> None:
+async def test_a_hanging_receiver_does_not_block_other_receivers(tmp_path: Path) -> None:
     async def hang(body: dict[str, Any]) -> web.StreamResponse:
         await asyncio.sleep(30)
         return web.Response()
 
     hanging = NotificationReceiver(hang)
-    well = NotificationReceiver(respond_ok)
-    async with world_with(tmp_path, deaf=hanging, pager=well) as world:
-        world.halt(3)
-        await well.wait(lambda ids: len(ids) == 3)
-        leader = world.peers["a"].machine
-        await until(lambda: all(one.pending_receivers == ("deaf",) for one in leader.state.notices.values()))
+    healthy = NotificationReceiver(respond_ok)
+    async with cluster_with(tmp_path, deaf=hanging, pager=healthy) as cluster:
+        cluster.halt(3)
+        await healthy.wait(lambda ids: len(ids) == 3)
+        leader = cluster.peers["a"].machine
+        await until(lambda: all(notice.pending_receivers == ("deaf",) for notice in leader.state.notices.values()))
         assert len(hanging.got) == 1
         assert len(leader.state.notices) == 3
 
@@ -215,8 +215,8 @@ async def test_a_receiver_that_hangs_keeps_nobody_but_itself(tmp_path: Path) -> 
 async def test_a_command_that_was_lost_is_proposed_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PROPOSAL_RETRY_DELAY", 0.1)
     receiver = NotificationReceiver()
-    async with world_with(tmp_path, pager=receiver) as world:
-        log = world.peers["a"].log
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        log = cluster.peers["a"].log
         lost = 0
 
         def lose(request_id: str, command: bytes, term: int) -> bool:
@@ -225,6 +225,6 @@ async def test_a_command_that_was_lost_is_proposed_again(tmp_path: Path, monkeyp
             return lost < 3 or InMemoryReplica.propose_as_leader(log, request_id, command, term)
 
         monkeypatch.setattr(log, "propose_as_leader", lose)
-        world.halt()
-        await world.all_known()
+        cluster.halt()
+        await cluster.wait_until_delivered()
         assert (len(receiver.got), lost) == (1, 3)

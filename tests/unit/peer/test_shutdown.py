@@ -1,4 +1,4 @@
-"""When a peer ends: once it is told to, whatever hangs, and once another one runs from a copy of its data."""
+"""Tests of a peer's shutdown: after a signal even if a thread hangs, and when a copy of its data is in use."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.model.state.nodes import Node
 from raftchaos.peer.shutdown import ShutdownMonitor
 
-_HANGS = """
+_HANGING_PEER_SCRIPT = """
 import asyncio, os, signal, time
 from raftchaos import limits
 from raftchaos.peer.main import _install_signal_handlers
@@ -40,19 +40,19 @@ asyncio.run(main())
 
 
 def test_the_kernel_ends_a_peer_in_which_a_thread_hangs() -> None:
-    done = subprocess.run([sys.executable, "-c", _HANGS], capture_output=True, timeout=40)
-    assert done.returncode == -signal.SIGALRM, done.stderr
+    process = subprocess.run([sys.executable, "-c", _HANGING_PEER_SCRIPT], capture_output=True, timeout=40)
+    assert process.returncode == -signal.SIGALRM, process.stderr
 
 
-class Replica(SimpleNamespace):
-    """What is looked at to see whether a peer has to end."""
+class FakeReplica(SimpleNamespace):
+    """The parts of a replica that `ShutdownMonitor` reads."""
 
     def __init__(self, **fields: Any) -> None:
         self.data_losses: list[str] = []
         super().__init__(name="a", stopped=asyncio.Event(), report_data_loss=self.data_losses.append, **fields)
 
 
-def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMonitor:
+def make_monitor(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMonitor:
     state = SimpleNamespace(nodes={node.name: node for node in nodes})
     machine: Any = SimpleNamespace(incompatibility="", state=state)
     return ShutdownMonitor(directory, replica, machine)
@@ -61,57 +61,55 @@ def ending(directory: DataDirectory, replica: Any, *nodes: Node) -> ShutdownMoni
 def test_a_peer_ends_when_a_copy_of_its_data_directory_was_started_later(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     identity = directory.begin_incarnation("a", SystemClock())
-    mine = Node("a", identity.incarnation, identity.directory_id, "", "")
-    later = replace(mine, incarnation=identity.incarnation + 10**10)  # its clock was ahead
+    own_node = Node("a", identity.incarnation, identity.directory_id, "", "")
+    later = replace(own_node, incarnation=identity.incarnation + 10**10)  # Its clock was ahead.
     for node in (
-        mine,
-        replace(mine, incarnation=1),
+        own_node,
+        replace(own_node, incarnation=1),
         replace(later, data_directory_id="another"),
         replace(later, name="b"),
     ):
-        ending(directory, Replica(), node).check()
-    replica = Replica()
+        make_monitor(directory, FakeReplica(), node).check()
+    replica = FakeReplica()
     with pytest.raises(Conflict, match="a later incarnation of a is registered, from a copy of this data directory"):
-        ending(directory, replica, later).check()
+        make_monitor(directory, replica, later).check()
     directory.close()
-    assert len(replica.data_losses) == 1, "it lacks what that start has confirmed"
-    again = DataDirectory(tmp_path)
-    assert again.begin_incarnation("a", SystemClock()).incarnation > later.incarnation, (
-        "a copy that was restored comes back"
-    )
-    again.close()
+    assert len(replica.data_losses) == 1, "it lacks what the later incarnation acknowledged"
+    reopened = DataDirectory(tmp_path)
+    assert reopened.begin_incarnation("a", SystemClock()).incarnation > later.incarnation, "a restored copy can rejoin"
+    reopened.close()
 
 
 def test_two_starts_from_copies_of_a_directory_differ_also_after_a_clock_that_was_ahead(tmp_path: Path) -> None:
-    class Ahead(SystemClock):
+    class ClockAhead(SystemClock):
         def wall(self) -> float:
             return super().wall() + 3 * 3600
 
     original = DataDirectory(tmp_path / "original")
-    first = original.begin_incarnation("a", Ahead()).incarnation
+    first = original.begin_incarnation("a", ClockAhead()).incarnation
     original.close()
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
-    starts = []
+    incarnations = []
     for folder in ("original", "copy"):
         directory = DataDirectory(tmp_path / folder)
-        starts.append(directory.begin_incarnation("a", SystemClock()).incarnation)
+        incarnations.append(directory.begin_incarnation("a", SystemClock()).incarnation)
         assert directory.previous_incarnation == first
         directory.close()
-    assert min(starts) > first
-    assert starts[0] != starts[1]
+    assert min(incarnations) > first
+    assert incarnations[0] != incarnations[1]
 
 
 def test_a_peer_ends_when_its_replica_stopped_while_it_started(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     failure = HostEnvironmentError("the disk is full")
-    replica = Replica(removed=False, failure=failure, on_change=lambda _: None, on_applied=lambda _: None)
+    replica = FakeReplica(removed=False, failure=failure, on_change=lambda _: None, on_applied=lambda _: None)
 
-    async def live() -> None:
+    async def wait_for_shutdown() -> None:
         running = asyncio.create_task(asyncio.sleep(60))
         async with asyncio.timeout(5):
-            await ending(directory, replica).wait(running, asyncio.Event())
+            await make_monitor(directory, replica).wait(running, asyncio.Event())
 
     replica.stopped.set()
     with pytest.raises(HostEnvironmentError, match="the disk is full"):
-        asyncio.run(live())
+        asyncio.run(wait_for_shutdown())
     directory.close()

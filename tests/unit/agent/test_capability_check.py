@@ -1,4 +1,4 @@
-"""Before a task is accepted its targets say whether they can; one that does not answer is named."""
+"""Tests of the capability check, which asks the targets of a task whether they can run it."""
 
 from __future__ import annotations
 
@@ -30,39 +30,41 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
-DOES = StepCapability(actions="fills 1 GiB")
+CAPABLE_WITH_ACTION = StepCapability(actions="fills 1 GiB")
 
 
-class Executor:
-    """Says what it lacks, by the name of the step."""
+class FakeExecutor:
+    """A fake executor whose dry run fails with the given problem for each step name."""
 
-    def __init__(self, lacking: dict[str, str]) -> None:
-        self.lacking = lacking
+    def __init__(self, problems_by_step: dict[str, str]) -> None:
+        self.problems_by_step = problems_by_step
 
     async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
         if step.name == "hangs":
             await asyncio.Event().wait()
-        if step.name in self.lacking:
-            raise NotFound(self.lacking[step.name], hint="add it" if "eth9" in self.lacking[step.name] else None)
+        if step.name in self.problems_by_step:
+            raise NotFound(
+                self.problems_by_step[step.name], hint="add it" if "eth9" in self.problems_by_step[step.name] else None
+            )
         return ("fills 1 GiB",) if step.name == "t" else ()
 
 
 class Peers:
-    def __init__(self, lacking: dict[str, dict[str, str]]) -> None:
+    def __init__(self, problems_by_node: dict[str, dict[str, str]]) -> None:
         self.network = InMemoryNetwork()
-        self.nodes = {name: Node(name, 1, "", "", "") for name in lacking}
-        self.abilities: dict[str, CapabilityChecker] = {}
-        for name, found in lacking.items():
-            machine: Any = SimpleNamespace(state=self)  # of which only the nodes count
+        self.nodes = {name: Node(name, 1, "", "", "") for name in problems_by_node}
+        self.checkers: dict[str, CapabilityChecker] = {}
+        for name, problems in problems_by_node.items():
+            machine: Any = SimpleNamespace(state=self)  # Only the state's nodes are read.
             replica = InMemoryReplica(name, ReplicatedState(), self.network)
             peer = PeerContext(
                 name, 1, f"dir-{name}", log=replica, machine=machine, clock=LogClock(SystemClock(), machine)
             )
-            executor: Any = Executor(found)
-            self.abilities[name] = CapabilityChecker(peer, executor)
+            executor: Any = FakeExecutor(problems)
+            self.checkers[name] = CapabilityChecker(peer, executor)
 
     async def __aenter__(self) -> Peers:
-        self.running = [asyncio.create_task(one.run()) for one in self.abilities.values()]
+        self.running = [asyncio.create_task(checker.run()) for checker in self.checkers.values()]
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -71,7 +73,7 @@ class Peers:
         await asyncio.gather(*self.running, return_exceptions=True)
 
     async def check(self, document: ResolvedOrchestration, at: str = "a") -> DryRunDetails:
-        return await self.abilities[at].check(document, sorted(self.abilities))
+        return await self.checkers[at].check(document, sorted(self.checkers))
 
 
 def document(mode: CoordinationMode = CoordinationMode.PARALLEL, body: str = "") -> ResolvedOrchestration:
@@ -81,35 +83,35 @@ def document(mode: CoordinationMode = CoordinationMode.PARALLEL, body: str = "")
     return ResolvedOrchestration("x", mode, TargetRule(), steps, SafetyLimits(), 60.0, 1)
 
 
-async def test_every_target_can() -> None:
+async def test_the_check_passes_if_every_target_is_capable() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
-        said = await peers.check(document(body="long" * 3000))
-        assert said == ({}, dict.fromkeys(("a", "b"), "fills 1 GiB")), "what the step itself does not say"
+        details = await peers.check(document(body="long" * 3000))
+        assert details == ({}, dict.fromkeys(("a", "b"), "fills 1 GiB")), "actions that the step does not spell out"
 
 
 @pytest.mark.parametrize("at", ["a", "b", "c"])
-async def test_one_that_cannot_do_a_step_refuses_the_whole(at: str) -> None:
+async def test_one_incapable_target_refuses_the_whole_task(at: str) -> None:
     async with Peers({"a": {}, "b": {"t": "no interface eth9"}, "c": {}}) as peers:
         with pytest.raises(Refused, match=r"not every target can run the step 't': b: no interface eth9$") as refused:
             await peers.check(document(), at)
         assert refused.value.hint == "add it"
 
 
-async def test_a_step_is_asked_of_the_nodes_that_have_its_pods() -> None:
-    wanted = document()
+async def test_a_step_is_checked_only_on_the_nodes_that_have_its_pods() -> None:
+    orchestration = document()
     steps = (
         replace(step, pods=(Pod("shop", f"web-{node}", node, "web", node),))
-        for step, node in zip(wanted.steps, "ab", strict=True)
+        for step, node in zip(orchestration.steps, "ab", strict=True)
     )
-    wanted = replace(wanted, steps=tuple(steps))
+    orchestration = replace(orchestration, steps=tuple(steps))
     async with Peers({"a": {"t": "no pod"}, "b": {"s": "no pod"}}) as peers:
-        assert await peers.check(wanted) == ({}, {"b": "fills 1 GiB"})
+        assert await peers.check(orchestration) == ({}, {"b": "fills 1 GiB"})
     async with Peers({"a": {"t": "no pod"}, "b": {"s": "no pod", "t": "no tc"}}) as peers:
         with pytest.raises(Refused, match=r"the step 't': b: no tc$"):
-            await peers.check(wanted)
+            await peers.check(orchestration)
 
 
-async def test_where_the_cluster_chooses_one_that_can_is_enough() -> None:
+async def test_one_capable_target_is_enough_if_the_cluster_chooses_the_node() -> None:
     async with Peers({"a": {"s": "no"}, "b": {"t": "no"}}) as peers:
         await peers.check(document(CoordinationMode.LEADER_ASSIGNED))
     async with Peers({"a": {"s": "no"}, "b": {"s": "never"}}) as peers:
@@ -118,7 +120,7 @@ async def test_where_the_cluster_chooses_one_that_can_is_enough() -> None:
 
 
 @pytest.mark.parametrize("at", ["a", "c"])
-async def test_a_target_that_is_active_and_silent_refuses_the_whole(at: str) -> None:
+async def test_an_active_target_that_does_not_respond_refuses_the_whole_task(at: str) -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
         with pytest.raises(Refused, match="'s': b: the node is listed as active, but did not respond within"):
@@ -129,17 +131,17 @@ async def test_a_target_that_is_active_and_silent_refuses_the_whole(at: str) -> 
 async def test_a_target_that_is_known_to_be_down_is_not_waited_for() -> None:
     async with Peers({"a": {}, "b": {}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
-        asking = asyncio.create_task(peers.check(document()))
+        checking = asyncio.create_task(peers.check(document()))
         await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.FAILED)
         async with asyncio.timeout(limits.CAPABILITY_TIMEOUT * 0.8):
-            await asking
+            await checking
 
 
 async def test_a_target_that_is_degraded_for_a_moment_is_waited_for() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
-        waiting = asyncio.create_task(peers.abilities["a"].wait_until_healthy(["a", "b", "nobody"]))
+        waiting = asyncio.create_task(peers.checkers["a"].wait_until_healthy(["a", "b", "nobody"]))
         await asyncio.sleep(2 * limits.CAPABILITY_POLL_INTERVAL)
         assert not waiting.done()
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.ACTIVE)
@@ -150,39 +152,45 @@ async def test_a_target_that_is_degraded_for_a_moment_is_waited_for() -> None:
 async def test_a_target_that_stays_degraded_is_waited_for_no_longer_than_a_client_waits() -> None:
     async with Peers({"a": {}, "b": {}}) as peers:
         peers.nodes["b"] = replace(peers.nodes["b"], status=NodeStatus.DEGRADED)
-        await peers.abilities["a"].wait_until_healthy(["b"])
+        await peers.checkers["a"].wait_until_healthy(["b"])
     assert limits.NODE_RECOVERY_TIMEOUT + limits.WRITE_TIMEOUT < ATTEMPT_TIMEOUT_SECONDS
 
 
-async def test_a_target_that_can_be_reached_in_a_moment_is_asked_then() -> None:
+async def test_a_briefly_unreachable_target_is_asked_again() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}, "c": {}}) as peers:
         peers.network.partition(["a", "c"], ["b"])
-        asking = asyncio.create_task(peers.check(document()))
+        checking = asyncio.create_task(peers.check(document()))
         await asyncio.sleep(limits.CAPABILITY_POLL_INTERVAL)
         peers.network.heal()
         with pytest.raises(Refused, match="b: no"):
-            await asking
+            await checking
 
 
-async def test_without_a_quorum_nobody_is_waited_for() -> None:
+async def test_without_a_quorum_the_check_does_not_wait_for_other_nodes() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}}) as peers:
         peers.network.partition(["a"], ["b"])
         async with asyncio.timeout(limits.WRITE_TIMEOUT):
             await peers.check(document())
-        assert await peers.abilities["a"].query(document().steps, ["a", "b"]) == {"a": (StepCapability(), DOES)}
+        assert await peers.checkers["a"].query(document().steps, ["a", "b"]) == {
+            "a": (StepCapability(), CAPABLE_WITH_ACTION)
+        }
 
 
-async def test_a_question_whose_answer_hangs_keeps_no_other_from_its_own() -> None:
+async def test_a_hanging_request_does_not_block_other_requests() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}}) as peers:
-        hanging = asyncio.create_task(peers.abilities["a"].query([ResolvedStep("hangs", "x", (), 1.0)], ["b"]))
+        hanging = asyncio.create_task(peers.checkers["a"].query([ResolvedStep("hangs", "x", (), 1.0)], ["b"]))
         await asyncio.sleep(0.1)
-        assert await peers.abilities["a"].query(document().steps, ["b"]) == {"b": (StepCapability("no"), DOES)}
+        assert await peers.checkers["a"].query(document().steps, ["b"]) == {
+            "b": (StepCapability("no"), CAPABLE_WITH_ACTION)
+        }
         assert "did not respond" in (await hanging)["b"][0].problem
 
 
-async def test_a_damaged_question_is_not_answered_and_stops_nothing() -> None:
+async def test_malformed_requests_and_unsolicited_responses_are_ignored() -> None:
     async with Peers({"a": {}, "b": {"s": "no"}}) as peers:
         for steps in (b"{", b"\x91" * 100_000):
-            peers.abilities["b"]._on_request("a", CapabilityRequest("1", "a", "b", steps))
-        peers.abilities["a"]._on_response("b", CapabilityResponse("nobody asked", "a", ()))
-        assert await peers.abilities["a"].query(document().steps, ["b"]) == {"b": (StepCapability("no"), DOES)}
+            peers.checkers["b"]._on_request("a", CapabilityRequest("1", "a", "b", steps))
+        peers.checkers["a"]._on_response("b", CapabilityResponse("nobody asked", "a", ()))
+        assert await peers.checkers["a"].query(document().steps, ["b"]) == {
+            "b": (StepCapability("no"), CAPABLE_WITH_ACTION)
+        }

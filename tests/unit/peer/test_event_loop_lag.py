@@ -1,4 +1,4 @@
-"""When a peer's event loop is a reason to give its node no new runs."""
+"""Tests of `EventLoopLag`, which decides when a slow event loop keeps a node from getting new runs."""
 
 from __future__ import annotations
 

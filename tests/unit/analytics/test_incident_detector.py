@@ -1,0 +1,145 @@
+"""Tests of `IncidentDetector` on a recording with gaps, clock steps, unusual names, and names that come and go."""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from raftchaos import limits
+from raftchaos.analytics.anomalies import cascade
+from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import CountDetector
+from raftchaos.analytics.incident_detector import IncidentDetector
+from raftchaos.analytics.recording.store import ChaosAnalytics
+from tests.support.fakes.fake_clock import FakeClock
+
+START = 1_700_000_000 // 86_400 * 86_400
+
+
+class DetectorHarness:
+    """A recording and its incident detector, with fifty requests a minute by default."""
+
+    def __init__(self) -> None:
+        self.clock = FakeClock(START)
+        self.analytics = ChaosAnalytics(self.clock)
+        self.detector = IncidentDetector(self.analytics)
+        self._random = np.random.default_rng(1)
+
+    def record_minutes(
+        self, minutes: int, *, mean: float = 50.0, endpoint: str = "/cart", error: bool = False
+    ) -> list[str]:
+        """Record traffic for `minutes`, and return the types of the open incidents that were detected meanwhile."""
+        for _ in range(minutes):
+            count = int(self._random.poisson(mean))
+            at = self.clock.now + np.sort(self._random.uniform(0, 60, count))
+            self.analytics.record_events(at, "request", endpoint=endpoint, latency_ms=40.0, error=error)
+            self.clock.now += 60.0
+        return [str(incident.type) for incident in self.detector.advance() if incident.closed_at is None]
+
+
+def test_counts_are_still_checked_after_a_gap() -> None:
+    harness = DetectorHarness()
+    assert harness.record_minutes(90) == []
+    harness.analytics.mark_gap()
+    harness.clock.now += 600.0
+    assert harness.record_minutes(10) == []
+    assert "event_spike" in harness.record_minutes(3, mean=500)
+
+
+def test_minutes_of_which_only_a_part_was_recorded_are_not_quiet() -> None:
+    harness = DetectorHarness()
+    harness.record_minutes(5)
+    harness.clock.now += 15.0
+    harness.analytics.record_events(harness.clock.now - np.arange(10.0), "request")
+    harness.analytics.mark_gap()
+    harness.clock.now += 600.0 + 30.0
+    harness.analytics.record_events(harness.clock.now + np.arange(15.0), "request")
+    harness.clock.now += 15.0
+    harness.record_minutes(5)
+    counts = harness.detector._count_detectors["total_events"]._counts
+    assert len(counts) >= 8
+    assert min(counts) > 25, "ten and fifteen are parts of minutes"
+
+
+def test_a_few_events_after_a_quiet_hour_and_what_the_cluster_does_are_no_spike() -> None:
+    harness = DetectorHarness()
+    harness.analytics.record_events([harness.clock.now] * 4, ["request", "taskSubmitted", "taskStatus", "run_active"])
+    harness.record_minutes(90, mean=0.0)
+    harness.analytics.record_events(harness.clock.now + np.arange(3.0), "request")
+    for kind in ("taskSubmitted", "taskStatus", "run_active"):
+        harness.analytics.record_events(harness.clock.now + np.arange(30.0), kind)
+    assert harness.record_minutes(2, mean=0.0) == []
+    assert "event_spike" in harness.record_minutes(2, mean=20.0)
+
+
+def test_a_missing_minute_does_not_change_the_expected_count() -> None:
+    detector = CountDetector("total_events")
+    random = np.random.default_rng(2)
+    for minute in range(100):
+        detector.update(60.0 * minute, float(random.poisson(50)))
+    usual = detector.expected(6000.0)
+    assert detector.update(6000.0, math.nan) is None
+    assert detector.expected(6000.0) == usual
+
+
+def test_detection_resumes_after_the_clock_was_far_ahead() -> None:
+    harness = DetectorHarness()
+    harness.record_minutes(90)
+    harness.clock.now += 30 * 86_400
+    harness.record_minutes(2, error=True)
+    ahead = harness.detector.incidents.since(0.0)
+    assert ahead
+    harness.clock.now -= 30 * 86_400
+    harness.record_minutes(5)
+    open_incidents = [incident for incident in harness.detector.incidents.since(0.0) if incident.closed_at is None]
+    assert all(incident.updated_at <= harness.clock.now for incident in open_incidents)
+    harness.record_minutes(30)
+    assert "high_error_rate" in harness.record_minutes(3, error=True)
+
+
+def test_names_of_any_kind_are_watched() -> None:
+    harness = DetectorHarness()
+    assert harness.record_minutes(40, endpoint='GET "{x}"\n') == []
+    harness.analytics.record_event("type {of=\"b\"} 'mine'")
+    assert "high_error_rate" in harness.record_minutes(3, endpoint='GET "{x}"\n', error=True)
+
+
+def test_the_number_of_detectors_stays_bounded_as_names_come_and_go() -> None:
+    harness = DetectorHarness()
+    for number in range(limits.MAX_LATENCY_ENDPOINTS + 5):
+        harness.record_minutes(1, endpoint=f"/{number}")
+        harness.clock.now += 3600.0  # Earlier traffic now counts half.
+    incident_detector = harness.detector
+    assert (
+        len(incident_detector._error_detectors)
+        == len(incident_detector._latency_detectors)
+        == 1 + limits.MAX_LATENCY_ENDPOINTS
+    )
+
+
+def test_services_that_are_gone_are_evicted_from_the_cascade_detector() -> None:
+    random = np.random.default_rng(3)
+    detector = CascadeDetector("error_ratio")
+    for step in range(10):
+        detector.update(10.0 * step, {f"old-{number}": random.normal() for number in range(cascade.MAX_SERVICES)})
+    shape = 30 * (1 + 0.3 * random.normal(size=20))
+    signals = []
+    for step in range(10, 310):
+        values = {name: float(random.normal()) for name in ("db", "api", "web")}
+        for name, onset in {"db": 280, "api": 283, "web": 285}.items():
+            values[name] += shape[step - onset] if onset <= step < onset + 20 else 0.0
+        signals.append(detector.update(10.0 * step, values))
+    assert [signal.affected for signal in signals if signal is not None][-1:] == [("db", "api", "web")]
+
+
+def test_a_minute_waits_for_late_buckets() -> None:
+    harness = DetectorHarness()
+    harness.record_minutes(2)
+    harness.clock.now += 8.0
+    harness.detector.advance()
+    late = harness.clock.now - 8.5
+    harness.analytics.record_events([late] * 1000, "request", latency_ms=40.0)
+    harness.clock.now += 4.0
+    harness.detector.advance()
+    assert harness.detector._count_detectors["total_events"]._counts[-1] > 1000

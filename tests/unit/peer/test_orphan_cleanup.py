@@ -1,0 +1,36 @@
+"""Tests of the cleanup of Kubernetes faults that a lost node has left behind."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from raftchaos.kubernetes import NODE_LABEL
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.peer import orphan_cleanup
+from tests.support.waiting import until
+
+
+async def test_a_peer_without_a_lease_reverts_nothing_for_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    own_node = Node("here", 1, "", "", "", labels={NODE_LABEL: "worker-1"})
+    lost_node = Node("gone", 1, "", "", "", labels={NODE_LABEL: "worker-2"}, status=NodeStatus.FAILED)
+    lease_checks = []
+    reverted = []
+    leased = False
+
+    def lease() -> bool:
+        lease_checks.append(leased)
+        return leased
+
+    monkeypatch.setattr(orphan_cleanup, "_POLL_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(orphan_cleanup, "_revert", lambda live_nodes: reverted.append(live_nodes) or {})
+    cleanup = asyncio.create_task(
+        orphan_cleanup.revert_for_lost_nodes("here", lambda: {"here": own_node, "gone": lost_node}, lease)
+    )
+    await until(lambda: len(lease_checks) > 2)
+    assert not reverted
+    leased = True
+    await until(lambda: reverted)
+    cleanup.cancel()
+    assert reverted[0] == {"here"}
