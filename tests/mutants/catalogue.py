@@ -395,7 +395,7 @@ MUTANTS = (
         "copies of a data directory get different incarnations",
         "agent.data_directory:DataDirectory.begin_incarnation",
         "randbelow",
-        "unit/peer/test_ending.py",
+        "unit/peer/test_shutdown.py",
         "later = previous.incarnation + 1",
     ),
     Mutant(
@@ -683,7 +683,7 @@ MUTANTS = (
         "a notice is marked as delivered only after delivery",
         "notifiers.dispatcher:NoticeDispatcher._deliver",
         "_last_attempted_position",
-        "unit/notifiers/test_courier.py",
+        "unit/notifiers/test_dispatcher.py",
         "self._last_attempted_position = notice.position; self._unrecorded_ids[notice.id] = None",
     ),
     Mutant(
@@ -792,7 +792,7 @@ MUTANTS = (
         "a new leader receives all samples again",
         "agent.sample_reporter:SampleReporter._send",
         "_acked_number",
-        "unit/agent/test_observer.py",
+        "unit/agent/test_sample_reporter.py",
         "pass",
     ),
     Mutant(

@@ -198,8 +198,9 @@ async def test_a_write_that_may_have_been_committed_has_an_unknown_outcome(clust
     assert caught.value.details["request_id"] == "maybe"
     for name in others:
         await cluster.stop(name)
-    with pytest.raises(NoQuorum, match="1 peer is missing"):
+    with pytest.raises(NoQuorum) as refusal:
         await leader.propose("never", b"x", timeout=0.2)
+    assert refusal.value.details["missing"] == 1
 
 
 async def test_a_leader_whose_followers_are_gone_takes_no_write(cluster: RealCluster) -> None:
@@ -208,8 +209,9 @@ async def test_a_leader_whose_followers_are_gone_takes_no_write(cluster: RealClu
     for name in cluster.followers():
         await cluster.stop(name)
     last = leader.status().last_index
-    with pytest.raises(NoQuorum, match="1 peer is missing"):
+    with pytest.raises(NoQuorum) as refusal:
         await leader.propose("never", b"x", timeout=0.5)
+    assert refusal.value.details["missing"] == 1
     assert leader.status().last_index == last
 
 
