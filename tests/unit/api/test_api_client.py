@@ -293,7 +293,8 @@ async def test_halt_works_without_a_quorum(served: ServedPeers) -> None:
 
 
 async def test_proxies_belong_to_the_peer_that_is_asked(served: ServedPeers) -> None:
-    client, second = served.client, served.addresses[1]
+    client = served.client
+    second = served.addresses[1]
     added = await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001")
     assert added.stats is not None
     assert (added.node, added.listen, added.stats.bytes_up) == ("node-1", "127.0.0.1:9000", 100)

@@ -20,7 +20,8 @@ from tests.support.waiting import until
 
 
 async def messages(response: aiohttp.ClientResponse, count: int) -> list[ServerSentEvent]:
-    decoder, found = Decoder(), list[ServerSentEvent]()
+    decoder = Decoder()
+    found = list[ServerSentEvent]()
     async with asyncio.timeout(10):
         async for piece in response.content.iter_any():
             found += decoder.feed(piece)
@@ -57,7 +58,8 @@ async def test_the_number_of_streams_is_bounded(
     served: ServedPeers, http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 2)
-    first, second = await http.get(f"{API}/events"), await http.get(f"{API}/events")
+    first = await http.get(f"{API}/events")
+    second = await http.get(f"{API}/events")
     async with http.get(f"{API}/events") as response:
         await assert_problem(response, 503, "busy")
     first.close()

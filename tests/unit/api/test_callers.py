@@ -38,7 +38,8 @@ API = "/api/v1"
 
 
 async def test_all_who_only_read_share_the_time(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
-    shared, fair = [], CpuBudget.run
+    shared = []
+    fair = CpuBudget.run
     monkeypatch.setattr(CpuBudget, "run", lambda times, who, answer: shared.append(who) or fair(times, who, answer))
     server = ApiServer(secured.peer, SystemClock())
     address = await server.start("127.0.0.1", 0, ListenerPolicy(metrics_allow=("127.0.0.0/8",)))
@@ -129,7 +130,8 @@ async def test_what_is_no_token_opens_nothing(secured: SecuredPeer, header: str)
 
 
 async def test_a_token_of_another_secret_is_refused(secured: SecuredPeer) -> None:
-    good, other = secured.token("admin"), secured.token("viewer")
+    good = secured.token("admin")
+    other = secured.token("viewer")
     mixed = "_".join([*good.split("_")[:2], other.split("_", 2)[2]])
     assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(mixed)))[0] == 401
 
@@ -145,7 +147,9 @@ async def test_a_token_is_good_until_it_is_revoked_or_ends(secured: SecuredPeer)
 
 
 async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(secured: SecuredPeer) -> None:
-    admin, one, two = secured.token("admin"), secured.token("viewer", name="one"), secured.token("viewer", name="two")
+    admin = secured.token("admin")
+    one = secured.token("viewer", name="one")
+    two = secured.token("viewer", name="two")
     join = new_join_token(secured.authority.fingerprint)
     secured.peer.write(commands.CreateJoinToken(join.id, join.public_key, 60, False))
     credentials = Credentials.of(f"{admin}@{secured.authority.fingerprint}")

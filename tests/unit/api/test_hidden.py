@@ -43,7 +43,8 @@ SPEC: dict[str, Any] = {
 async def test_no_answer_has_a_secret_of_an_experiment(
     served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, object]
 ) -> None:
-    peer, said = served.peers[0], {}
+    peer = served.peers[0]
+    said = {}
     events: list[object] = []
     peer.machine.events.subscribe(events.append)
     asked = {"document": {**document, "spec": SPEC}, "id": "t"}

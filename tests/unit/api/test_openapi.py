@@ -119,7 +119,8 @@ async def test_every_answer_is_as_it_is_described(
 def _analyst(folder: Path) -> FakeAnalyst:
     """One that has recorded an hour, in which everything failed for a while."""
     analyst = FakeAnalyst(folder, "node-1", SystemClock())
-    generator, now = np.random.default_rng(1), time.time()
+    generator = np.random.default_rng(1)
+    now = time.time()
     at = np.sort(generator.uniform(now - 3600, now, 6000))
     failed = (generator.random(len(at)) < 0.05) | ((now - 600 < at) & (at < now - 300))
     latency = generator.lognormal(4, 0.2, len(at))

@@ -82,7 +82,8 @@ async def test_people_see_a_running_task(served: ServedPeers, document: dict[str
     driver = TaskDriver(served.log, "t")
     driver.plan("node-1")
     driver.start("node-1")
-    machine, now_ms = served.peers[0].machine, served.log.now_ms
+    machine = served.peers[0].machine
+    now_ms = served.log.now_ms
     asked = TaskWithRuns(machine.state.tasks["t"], tuple(machine.state.runs_of("t")))
     kept = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", asked, now_ms, (), ())
     async with insecure_client(served.addresses[:1]) as client:

@@ -29,7 +29,8 @@ async def test_a_caller_finds_a_stream_though_another_has_taken_all(
     secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_EVENT_STREAMS", 3)
-    viewer, admin = bearer_header(secured.token("viewer")), bearer_header(secured.token("admin"))
+    viewer = bearer_header(secured.token("viewer"))
+    admin = bearer_header(secured.token("admin"))
     connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities, None))
     async with http_session(f"https://{secured.address}", connector=connector) as session:
         taken = [await session.get(EVENTS, headers=viewer) for _ in range(3)]
@@ -46,7 +47,8 @@ async def test_a_caller_finds_a_stream_though_another_has_taken_all(
 
 
 async def test_readers_have_a_part_of_the_time_together_and_take_turns() -> None:
-    times, counts = CpuBudget(), dict.fromkeys(("bob", "eve"), 0)
+    times = CpuBudget()
+    counts = dict.fromkeys(("bob", "eve"), 0)
 
     async def work(seconds: float) -> None:
         end = time.thread_time() + seconds
@@ -78,7 +80,8 @@ async def broken() -> None:
 
 
 async def test_callers_take_turns_in_a_thread_of_their_own() -> None:
-    times, done = CpuBudget(), list[str]()
+    times = CpuBudget()
+    done = list[str]()
     may = threading.Event()
 
     def work(who: str) -> None:
@@ -96,7 +99,8 @@ async def test_callers_take_turns_in_a_thread_of_their_own() -> None:
 
 
 async def test_what_readers_have_done_in_that_thread_counts() -> None:
-    times, done = CpuBudget(), list[str]()
+    times = CpuBudget()
+    done = list[str]()
 
     def work(who: str) -> None:
         end = time.thread_time() + 0.6

@@ -25,7 +25,8 @@ def written(file: Path, rows: int) -> str:
 
 
 def test_a_row_for_each_row_with_its_score(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
-    file, out = tmp_path / "data.csv", tmp_path / "scores.csv"
+    file = tmp_path / "data.csv"
+    out = tmp_path / "scores.csv"
     text = written(file, 400)
     done = raftchaos("analytics", "detect", str(file), "--out", str(out))
     assert (done.code, done.out, "400 rows" in done.err) == (0, "", True), done.err

@@ -15,7 +15,8 @@ from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.errors import Unreachable
 from raftchaos.identity import unix_socket
 
-HERE, THERE = DEFAULT_API, "node-1.example:7480"
+HERE = DEFAULT_API
+THERE = "node-1.example:7480"
 
 
 @pytest.fixture(autouse=True)

@@ -255,7 +255,8 @@ async def test_scenarios_of_another_file_travel_with_the_orchestration(
     ask: AsyncCliRunner,
     tmp_path: Path,
 ) -> None:
-    scenarios, experiment = tmp_path / "scenarios.yaml", tmp_path / "experiment.yaml"
+    scenarios = tmp_path / "scenarios.yaml"
+    experiment = tmp_path / "experiment.yaml"
     scenarios.write_text(
         "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: treacle}\n"
         "spec: {faults: [{type: latency, parameters: {latencyMs: 321}}]}\n"

@@ -20,7 +20,8 @@ from raftchaos import limits, logs
 
 def record(message: str = "hello %s", *args: object, exc_info: object = None) -> logging.LogRecord:
     made = logging.LogRecord("raftchaos.agent", logging.WARNING, "", 0, message, args or ("you",), exc_info)  # type: ignore[arg-type]
-    made.created, made.msecs = 1_700_000_000.0625, 62.0
+    made.created = 1_700_000_000.0625
+    made.msecs = 62.0
     return made
 
 
@@ -46,7 +47,8 @@ def test_a_traceback_stays_in_its_line() -> None:
 
 
 async def test_what_tasks_say_that_were_made_for_a_run_names_it() -> None:
-    formatter, lines = logs.JsonLinesFormatter("n", "main"), []
+    formatter = logs.JsonLinesFormatter("n", "main")
+    lines = []
 
     async def work() -> None:
         await asyncio.sleep(0)
@@ -149,7 +151,8 @@ def test_nobody_waits_for_a_terminal_that_takes_a_part_of_a_line() -> None:
 
 def test_nobody_waits_for_the_disk_of_a_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It may be the disk under test, and the reaper says what it does while it takes things back."""
-    works, write = threading.Event(), os.write
+    works = threading.Event()
+    write = os.write
 
     def hanging(file: int, data: bytes) -> int:
         assert works.wait(60)
@@ -175,7 +178,9 @@ def test_nobody_waits_for_the_disk_of_a_log(tmp_path: Path, monkeypatch: pytest.
 def test_under_steady_load_lines_about_tasks_are_told_in_sum(monkeypatch: pytest.MonkeyPatch) -> None:
     """A peer that ran two experiments a second wrote half a gigabyte a week."""
     monkeypatch.setattr(logging.getLogger(), "level", logging.INFO)
-    brief, told, week = logs.TaskLogRateLimiter(), list[str](), 7 * 86_400
+    brief = logs.TaskLogRateLimiter()
+    told = list[str]()
+    week = 7 * 86_400
     lines = [record(f"{word} run=%s", "t/1/0/n/1") for word in ("injected", "reverted")]
     for second in range(week // 100):
         told += [line.getMessage() for line in lines if brief.allow(line, float(second))]

@@ -101,7 +101,8 @@ def test_variables_are_set_by_whoever_calls(raftchaos, tmp_path: Path, monkeypat
 
 
 def test_all_problems_of_all_files_at_once(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
-    first, second = tmp_path / "first.yaml", tmp_path / "second.yaml"
+    first = tmp_path / "first.yaml"
+    second = tmp_path / "second.yaml"
     first.write_text(GOOD.replace("latency", "latncy"))
     second.write_text(GOOD.replace("name: test", "name: test, durationSeconds: -1").replace("good", "other"))
     done = raftchaos("validate", str(first), str(second), "-o", "json")

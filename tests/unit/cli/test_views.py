@@ -83,12 +83,33 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
     voters = ("node-1", "node-2", "node-3")
     quorum = Quorum(voters, ("node-1", "node-3"), has_quorum=True, missing=0)
     status = ClusterStatus(
-        name="node-1", version="0", cluster="c", insecure=False, api_address="h:1", role="leader",
-        leader="node-1", term=1, quorum=quorum, observers=(), ready=True, reasons=(), confirmed_ms=0, halted=False,
-        halts=(), unsafe=(), faulty=(), nodes=NodeCounts(3, 0, 2, 0, 1), tasks_unfinished=0, tasks_finished=0,
-        notices=NoticeCounts(0, 0), active_faults=(), commit_index=1, last_term=1, last_index=1,
+        name="node-1",
+        version="0",
+        cluster="c",
+        insecure=False,
+        api_address="h:1",
+        role="leader",
+        leader="node-1",
+        term=1,
+        quorum=quorum,
+        observers=(),
+        ready=True,
+        reasons=(),
+        confirmed_ms=0,
+        halted=False,
+        halts=(),
+        unsafe=(),
+        faulty=(),
+        nodes=NodeCounts(3, 0, 2, 0, 1),
+        tasks_unfinished=0,
+        tasks_finished=0,
+        notices=NoticeCounts(0, 0),
+        active_faults=(),
+        commit_index=1,
+        last_term=1,
+        last_index=1,
         state_hash="",
-    )  # fmt: skip
+    )
     render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
     render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe=("a", "b"))))
@@ -226,17 +247,28 @@ def test_a_bar_grows_with_the_clock() -> None:
 
 def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
     step = {
-        "name": "slow", "scenario": "latency", "faults": [{"type": "latency", "parameters": {"latencyMs": 100}}],
-        "durationSeconds": 30.0, "delayBeforeSeconds": 0.0, "continueOnFailure": False,
+        "name": "slow",
+        "scenario": "latency",
+        "faults": [{"type": "latency", "parameters": {"latencyMs": 100}}],
+        "durationSeconds": 30.0,
+        "delayBeforeSeconds": 0.0,
+        "continueOnFailure": False,
         "runs": [{"run": f"p/1/0/*/{place}", "node": "*", "durationSeconds": 30.0} for place in (1, 2)],
         "deeds": {"node-1": "disk_fill takes 1 GiB of /dev/sda"},
-    }  # fmt: skip
+    }
     preview = {
-        "accepted": False, "refusals": [{"code": "halted", "error": "the cluster is halted", "hint": "resume it"}],
-        "name": "x", "mode": "peerToPeer", "deadlineSeconds": 3600.0, "targets": ["a", "b"], "takers": 1,
-        "limits": {"activeNodes": 3, "maxNodes": None, "maxPercent": 50, "atOnce": 1}, "steps": [step],
-        "disarmed": ["selfHarm"], "stages": [["a"], ["a", "b"]],
-    }  # fmt: skip
+        "accepted": False,
+        "refusals": [{"code": "halted", "error": "the cluster is halted", "hint": "resume it"}],
+        "name": "x",
+        "mode": "peerToPeer",
+        "deadlineSeconds": 3600.0,
+        "targets": ["a", "b"],
+        "takers": 1,
+        "limits": {"activeNodes": 3, "maxNodes": None, "maxPercent": 50, "atOnce": 1},
+        "steps": [step],
+        "disarmed": ["selfHarm"],
+        "stages": [["a"], ["a", "b"]],
+    }
     render(*preview_parts(msgspec.convert(preview, PreviewAnswer)))
     shown = capsys.readouterr().out
     for word in (

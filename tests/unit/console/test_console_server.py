@@ -78,7 +78,8 @@ async def test_a_link_opens_the_console_once(console: Opened) -> None:
 def test_a_link_is_good_for_minutes_and_a_secret_as_long_as_the_console() -> None:
     now = 0.0
     sessions = Sessions(lambda: now)
-    late, soon = sessions.create_link(), sessions.create_link()
+    late = sessions.create_link()
+    soon = sessions.create_link()
     secret = sessions.redeem_link(soon)
     assert secret is not None
     now = LINK_LIFETIME_SECONDS + 1
@@ -157,8 +158,13 @@ async def test_another_user_of_the_machine_gets_nothing_even_with_the_link(conso
         done = await asyncio.to_thread(
             subprocess.run,
             ["/usr/bin/python3", "-c", code, console.server.address, body],
-            user=user, capture_output=True, text=True, timeout=60, check=False, cwd="/",
-        )  # fmt: skip
+            user=user,
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+            cwd="/",
+        )
         assert done.stdout.strip() == str(status), done.stderr
 
 

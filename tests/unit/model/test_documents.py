@@ -167,19 +167,35 @@ def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPa
         "b: [true, False, TRUE, null, ~, null, 007, -5, +5, 0o17, 0x1F, 1., .5, 1e3, -1.5E-2, .inf, -.inf]\n"
         "c:\non: x\n"
         "d: |\n  5\n"
-    )  # fmt: skip
+    )
     problems = Problems()
     (document,) = yaml_loader.read_yaml(text, "a.yaml", problems)
     assert problems.recorded == []
     assert document.data == {
         "a": ["yes", "no", "on", "off", "y", "1:30", "2001-01-01", "1_000", "5", "true", "=", ".5e", "0b1"],
         "b": [
-            True, False, True, None, None, None, 7, -5, 5, 15, 31, 1.0, 0.5, 1000.0, -0.015, float("inf"), -float("inf"),
+            True,
+            False,
+            True,
+            None,
+            None,
+            None,
+            7,
+            -5,
+            5,
+            15,
+            31,
+            1.0,
+            0.5,
+            1000.0,
+            -0.015,
+            float("inf"),
+            -float("inf"),
         ],
         "c": None,
         "on": "x",
         "d": "5\n",
-    }  # fmt: skip
+    }
     assert [type(value) for value in document.data["b"][:4]] == [bool, bool, bool, type(None)]
     assert document.origin.line(("on",)) == 4
     assert document.origin.line(("a", 3, "nowhere")) == 1
@@ -261,14 +277,22 @@ def test_a_submission_carries_the_scenarios_it_uses_and_resolves_to_the_same() -
         ({"kind": "ChaosScenario"}, "apiVersion", "nothing"),
         (orchestration(seed=True), "spec.seed", "found true"),
         (orchestration(seed=2**53), "spec.seed", "9007199254740991"),
-        (orchestration(steps=[{"name": "a", "scenario": "latency", "durationSeconds": 10**400}]), "spec.steps[0].durationSeconds", "digits"),
-        (orchestration(steps=[{"name": "a", "scenario": "latency", "durationSeconds": float("nan")}]), "spec.steps[0].durationSeconds", "nan"),
+        (
+            orchestration(steps=[{"name": "a", "scenario": "latency", "durationSeconds": 10**400}]),
+            "spec.steps[0].durationSeconds",
+            "digits",
+        ),
+        (
+            orchestration(steps=[{"name": "a", "scenario": "latency", "durationSeconds": float("nan")}]),
+            "spec.steps[0].durationSeconds",
+            "nan",
+        ),
         (orchestration(steps=[5, {"name": "a", "scenario": "latency"}]), "spec.steps[0]", "a mapping"),
         (orchestration(steps={"a": 1}), "spec.steps", "a list"),
         (orchestration(seed=-1), "spec.seed", "at least 0"),
         (yaml.safe_load(SCENARIO), "kind", "ChaosOrchestration"),
     ],
-)  # fmt: skip
+)
 def test_bad_data_is_told_with_paths_and_without_lines(data: object, path: str, part: str) -> None:
     with pytest.raises(InvalidDocument) as caught:
         parse_submission(data, "request")
@@ -296,11 +320,17 @@ def test_data_needs_the_scenarios_that_it_names() -> None:
 NAMES = st.from_regex(r"[a-z0-9]([-a-z0-9]{0,10}[a-z0-9])?", fullmatch=True)
 SECONDS = st.floats(min_value=0.001, max_value=10)
 FAULT = st.one_of(
-    st.builds(lambda ms, d: ("latency", {"latencyMs": ms, "direction": d}), st.floats(0.1, 600_000), st.sampled_from(["upstream", "both"])),
-    st.builds(lambda codes: ("http_error", {"statusCodes": codes}), st.lists(st.integers(400, 599), min_size=1, max_size=5)),
+    st.builds(
+        lambda ms, d: ("latency", {"latencyMs": ms, "direction": d}),
+        st.floats(0.1, 600_000),
+        st.sampled_from(["upstream", "both"]),
+    ),
+    st.builds(
+        lambda codes: ("http_error", {"statusCodes": codes}), st.lists(st.integers(400, 599), min_size=1, max_size=5)
+    ),
     st.builds(lambda p: ("reset_peer", {"probability": p}), st.floats(0.001, 1)),
     st.just(("slow-network", {})),
-)  # fmt: skip
+)
 
 
 @st.composite
@@ -350,10 +380,16 @@ def test_no_input_does_anything_but_be_refused(text: bytes | str) -> None:
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=10),
-    lambda inner: st.lists(inner, max_size=3)
-    | st.dictionaries(st.sampled_from(["name", "scenario", "type", "parameters", "steps", "faults", "latencyMs", "proxy"]), inner, max_size=3),
+    lambda inner: (
+        st.lists(inner, max_size=3)
+        | st.dictionaries(
+            st.sampled_from(["name", "scenario", "type", "parameters", "steps", "faults", "latencyMs", "proxy"]),
+            inner,
+            max_size=3,
+        )
+    ),
     max_leaves=15,
-)  # fmt: skip
+)
 
 
 @given(JSON, st.sampled_from(["ChaosOrchestration", "ChaosScenario"]))

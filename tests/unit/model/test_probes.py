@@ -129,7 +129,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "expect": {"belowMs": 2000}}, "expect.belowMs: 2000, but the timeout is 1000 ms"),
     ({**HTTP, "from": "target"}, 'from: the text "target", one, targets, {names'),
     ({**HTTP, "from": {"names": []}}, "from: names, one, targets, {names"),
-    ({**HTTP, "during": ["befor"]}, "during[0]: the text \"befor\", before, chaos or after; before?"),
+    ({**HTTP, "during": ["befor"]}, 'during[0]: the text "befor", before, chaos or after; before?'),
     ({**HTTP, "during": []}, "during: an empty list, at least one entry"),
     ({**HTTP, "successThreshold": 90}, "successThreshold: 90, which takes 90 s at this interval, but recoverWithin"),
     ({**HTTP, "intervalSeconds": 90, "during": ["after"]}, "successThreshold: 1, which takes 90 s at this interval"),
@@ -149,7 +149,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"type": "process", "parameters": {"name": "a"}, "expect": {"atMost": 0}}, "to be no more than atMost (0)"),
     ({**FILE, "expect": {"exists": False, "contains": "a"}}, "exists: false alone"),
     ({"type": "file", "parameters": {"path": "../a"}}, "an absolute path without .."),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("probe", "told"), REFUSED, ids=lambda value: value if isinstance(value, str) else "")

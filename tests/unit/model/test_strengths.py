@@ -85,7 +85,8 @@ def test_what_makes_no_sense_is_refused_once(growth: str, changes: dict[str, Any
 @pytest.mark.parametrize("interval", [5, 8])
 def test_stages_are_long_enough_for_their_probe(interval: int) -> None:
     """They last 20 s, and an outage of up to five is tolerated."""
-    growth, probe = "search: {parameter: latencyMs, from: 50, to: 800}", PROBE[:-1] + f", intervalSeconds: {interval}}}"
+    growth = "search: {parameter: latencyMs, from: 50, to: 800}"
+    probe = PROBE[:-1] + f", intervalSeconds: {interval}}}"
     if interval == 5:
         assert resolved(growth, probe=probe)
         return

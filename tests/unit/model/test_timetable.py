@@ -15,11 +15,27 @@ from raftchaos.model.spec.schedule import ScheduleSpec
 from raftchaos.model.state.schedules import ScheduleTiming
 
 ZONES = [
-    "Africa/Cairo", "Africa/Casablanca", "America/Havana", "America/New_York", "America/Santiago", "America/Sao_Paulo",
-    "America/St_Johns", "Antarctica/Troll", "Asia/Beirut", "Asia/Kathmandu", "Asia/Tehran", "Atlantic/Azores",
-    "Australia/Adelaide", "Australia/Lord_Howe", "Europe/Berlin", "Europe/Dublin", "Pacific/Auckland",
-    "Pacific/Chatham", "Pacific/Easter", "UTC",
-]  # fmt: skip
+    "Africa/Cairo",
+    "Africa/Casablanca",
+    "America/Havana",
+    "America/New_York",
+    "America/Santiago",
+    "America/Sao_Paulo",
+    "America/St_Johns",
+    "Antarctica/Troll",
+    "Asia/Beirut",
+    "Asia/Kathmandu",
+    "Asia/Tehran",
+    "Atlantic/Azores",
+    "Australia/Adelaide",
+    "Australia/Lord_Howe",
+    "Europe/Berlin",
+    "Europe/Dublin",
+    "Pacific/Auckland",
+    "Pacific/Chatham",
+    "Pacific/Easter",
+    "UTC",
+]
 
 
 def _ms(*moment: int, zone: str = "UTC") -> int:
@@ -39,7 +55,8 @@ def test_a_daily_job_runs_once_a_day(zone: str) -> None:
         for minutes in range(0, 240, 30):
             when = ScheduleTiming(cron=f"{minutes % 60} {minutes // 60} * * *", time_zone=zone)
             first = change - timedelta(days=2)
-            due, seen = _ms(first.year, first.month, first.day, zone=zone) - 1, Counter[date]()
+            due = _ms(first.year, first.month, first.day, zone=zone) - 1
+            seen = Counter[date]()
             for _ in range(5):
                 due = next_due_ms(when, due, "")
                 seen[datetime.fromtimestamp(due / 1000, ZoneInfo(zone)).date()] += 1
@@ -81,7 +98,8 @@ def test_random_moments_lie_in_their_window_and_are_the_same_for_all() -> None:
     due = _ms(2027, 1, 1)
     gaps = []
     for _ in range(300):
-        before, due = due, next_due_ms(when, due, "surprise")
+        before = due
+        due = next_due_ms(when, due, "surprise")
         assert due == next_due_ms(when, before, "surprise") > before
         moment = datetime.fromtimestamp(due / 1000, ZoneInfo("Europe/Berlin"))
         assert moment.weekday() < 5
@@ -98,7 +116,8 @@ def test_a_random_moment_is_later_even_if_the_drawn_gap_is_tiny() -> None:
 
 def test_what_was_missed_does_not_pile_up() -> None:
     when = ScheduleTiming(cron="*/5 * * * *")
-    due, now = _ms(2027, 1, 1), _ms(2027, 1, 20, 12, 3)
+    due = _ms(2027, 1, 1)
+    now = _ms(2027, 1, 20, 12, 3)
     assert latest_due_ms(when, due, now) == _ms(2027, 1, 20, 12, 0)
     assert latest_due_ms(ScheduleTiming(cron="* 2 * * *"), due, now) == _ms(2027, 1, 20, 2, 59)
     assert latest_due_ms(ScheduleTiming(cron="0 2 1 * *"), due, now) == _ms(2027, 1, 1, 2)
@@ -107,8 +126,10 @@ def test_what_was_missed_does_not_pile_up() -> None:
 
 def test_a_window_over_midnight_is_one_of_the_days_on_which_it_opens() -> None:
     when = ScheduleTiming(mean_seconds=3600, window="Fri 22:00-2:00")
-    friday, saturday = _ms(2027, 1, 1, 22), _ms(2027, 1, 2, 2)
-    due, found = _ms(2026, 12, 31), []
+    friday = _ms(2027, 1, 1, 22)
+    saturday = _ms(2027, 1, 2, 2)
+    due = _ms(2026, 12, 31)
+    found = []
     while (due := next_due_ms(when, due, "night")) < _ms(2027, 1, 4):
         found.append(due)
     assert all(friday <= one < saturday for one in found)

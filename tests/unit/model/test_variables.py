@@ -189,14 +189,40 @@ def test_a_scenario_has_no_variables() -> None:
 
 
 ATTACKS = [
-    "9" * 1020, "9e999", "(" * 500 + "1" + ")" * 500, "[" * 1000, "- " * 500 + "1", "not " * 250 + "1",
-    "ms" + " if ms else ms" * 70, "ms" + "+ms" * 300, "ms" + ".ms" * 300, "long" + "~long" * 170,
-    "long" + "+long" * 170, "'%999999999d' % 1", "'x' | center(999999999)", "5 | round(-999999999)",
-    "(9 | string | int) ** 9999", "ms }}{% raw",
-    "ms }}{% for a in range(999999999) %}{% endfor %}{{ ms", "cycler.__init__.__globals__", "self", "lipsum(9999)",
-    "1_" * 500 + "1", '"' + "\\a" * 500, "'" * 1000, "{" * 1000, "1 " * 500, "ms|" * 300, "\x00", "\ud800", "#}" * 500,
-    "long in long in long in long in long", "[long, long, long, long] | string | length", "{# " * 300, "é" * 512,
-]  # fmt: skip
+    "9" * 1020,
+    "9e999",
+    "(" * 500 + "1" + ")" * 500,
+    "[" * 1000,
+    "- " * 500 + "1",
+    "not " * 250 + "1",
+    "ms" + " if ms else ms" * 70,
+    "ms" + "+ms" * 300,
+    "ms" + ".ms" * 300,
+    "long" + "~long" * 170,
+    "long" + "+long" * 170,
+    "'%999999999d' % 1",
+    "'x' | center(999999999)",
+    "5 | round(-999999999)",
+    "(9 | string | int) ** 9999",
+    "ms }}{% raw",
+    "ms }}{% for a in range(999999999) %}{% endfor %}{{ ms",
+    "cycler.__init__.__globals__",
+    "self",
+    "lipsum(9999)",
+    "1_" * 500 + "1",
+    '"' + "\\a" * 500,
+    "'" * 1000,
+    "{" * 1000,
+    "1 " * 500,
+    "ms|" * 300,
+    "\x00",
+    "\ud800",
+    "#}" * 500,
+    "long in long in long in long in long",
+    "[long, long, long, long] | string | length",
+    "{# " * 300,
+    "é" * 512,
+]
 
 
 @pytest.mark.parametrize("expression", ATTACKS, ids=range(len(ATTACKS)))
@@ -264,8 +290,11 @@ def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
     text = CONDITION + "      when: steps.slow.touched > 3 and zone == 'eu-1' and probes['it answers'].bad == 0\n"
     resolved = resolve_experiment(text)
     assert [(step.name, step.when and (step.when.step_index, step.when.expected_value)) for step in resolved.steps] == [
-        ("slow", None), ("errors 0.1", (1, True)), ("errors 0.2", (1, True)), ("resets", (1, False)),
-    ]  # fmt: skip
+        ("slow", None),
+        ("errors 0.1", (1, True)),
+        ("errors 0.2", (1, True)),
+        ("resets", (1, False)),
+    ]
     assert resolved.variables == {"zone": "eu-1"}
     assert resolve_experiment(CONDITION + "      when: \"{{ zone != 'eu-1' }}\"\n").steps[1].when == Condition(
         1, "false"

@@ -33,7 +33,8 @@ class Clock:
 def shake(server: ssl.SSLContext, trusted: str, host: str) -> None:
     """A handshake within this process. Raises ssl.SSLError."""
     client = ssl.create_default_context(cadata=trusted)
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     ends: list[Any] = [
         client.wrap_bio(back, there, server_hostname=host),
         server.wrap_bio(there, back, server_side=True),
@@ -48,7 +49,8 @@ def shake(server: ssl.SSLContext, trusted: str, host: str) -> None:
 
 
 async def test_two_operators_are_both_trusted_and_renew_before_their_end() -> None:
-    server, clock = FakeWebhookRegistry(), Clock()
+    server = FakeWebhookRegistry()
+    clock = Clock()
     both = [WebhookRegistrar(server, clock, DeduplicatingErrorLog(), None) for _ in range(2)]
     for one in both:
         await one.refresh()
@@ -67,7 +69,8 @@ async def test_two_operators_are_both_trusted_and_renew_before_their_end() -> No
 
 
 async def test_the_files_of_cert_manager_are_used_and_read_again(tmp_path: Path) -> None:
-    server, clock = FakeWebhookRegistry(), Clock()
+    server = FakeWebhookRegistry()
+    clock = Clock()
     registration = WebhookRegistrar(server, clock, DeduplicatingErrorLog(), tmp_path)
     with pytest.raises(HostEnvironmentError, match="no usable"):
         await registration.refresh()

@@ -25,10 +25,9 @@ from tests.support.report.experiment_reports import START_MS
 
 
 def test_the_requests_of_all_nodes_are_added_up() -> None:
-    one, two = (
-        experiment_reports.failed_report().traffic,
-        experiment_reports.passed_report().traffic,
-    )  # node-2 is missing in the first
+    # node-2 is missing in the first
+    one = experiment_reports.failed_report().traffic
+    two = experiment_reports.passed_report().traffic
     assert 40 < one.phases["before"].requests / one.phases["before"].seconds < 60
     assert 90 < two.phases["before"].requests / two.phases["before"].seconds < 110
     assert sum(count or 0 for count in two.requests) == sum(phase.requests for phase in two.phases.values())
@@ -111,7 +110,8 @@ def test_a_record_has_no_secrets_of_loads() -> None:
 def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
     """What a report has of seconds with so many requests and failures, and the age of the oldest open request."""
     task = experiment_reports.task("waits")
-    asked, ended_ms = TaskWithRuns(task, ()), START_MS + 1000 * len(seconds)
+    asked = TaskWithRuns(task, ())
+    ended_ms = START_MS + 1000 * len(seconds)
     cells = [
         TrafficBucket(
             0, counts={"type": {REQUEST: (requests, failed)}}, waiting=PendingRequests(int(oldest >= 5), oldest)
@@ -125,7 +125,8 @@ def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraff
 
 def test_what_clients_suffer_now_is_told_while_faults_are_active() -> None:
     seen = _seen(*[(10, 0, 0.0)] * 20, *[(10, 5, 0.0)] * 5, live=True)
-    now, faults = seen.phases["now"], seen.phases["faults"]
+    now = seen.phases["now"]
+    faults = seen.phases["faults"]
     assert (faults.requests, faults.failed) == (250, 25)
     assert 0.4 < now.failed / now.requests <= 0.5
 
@@ -137,7 +138,8 @@ def test_a_late_request_counts_once_when_it_ends() -> None:
 
 
 def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
-    calm, rare = (3, 0, 0.0), (0, 0, 2.0)
+    calm = (3, 0, 0.0)
+    rare = (0, 0, 2.0)
     seen = _seen(calm, rare, calm, *((0, 0, float(age)) for age in range(1, 9)), calm)
     assert [place - BASELINE_SECONDS for place in seen.hung] == list(range(3, 11))
     faults = seen.phases["faults"]
@@ -156,7 +158,8 @@ def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:
 
 def test_a_load_begins_with_the_approval_of_its_task() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=5.0))
-    task, approved_ms = experiment_reports.task("careful"), START_MS + 3_600_000
+    task = experiment_reports.task("careful")
+    approved_ms = START_MS + 3_600_000
     wanted = replace(task.orchestration, load=(load,))
     spans = SpanGrid.for_task(replace(task, orchestration=wanted, approved_ms=approved_ms), approved_ms + 60_000)
     assert (spans.step_ms, spans.start_ms) == (1000, approved_ms)

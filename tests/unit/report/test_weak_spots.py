@@ -196,10 +196,12 @@ def again(number: int, document: str = EXPLORATION_DOCUMENT) -> ResolvedOrchestr
 
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
 def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(number: int) -> None:
-    wanted, exploration = again(number), exploration_report().task.exploration
+    wanted = again(number)
+    exploration = exploration_report().task.exploration
     assert exploration is not None
     faults = [exploration.candidates[place] for place in FINDINGS.weak_spots[number - 1].faults]
-    (step,), (probe,) = wanted.steps, wanted.steady_state
+    (step,) = wanted.steps
+    (probe,) = wanted.steady_state
     for fault, candidate in zip(step.faults, faults, strict=True):
         assert (fault.type, fault.parameters["proxy"]) == (candidate.type, [candidate.proxy])
         assert candidate.parameters.items() <= fault.parameters.items()
@@ -220,7 +222,8 @@ def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
   safety: {maxNodes: 1, requireApproval: true}
   explore:""",
     )
-    (search,), wanted = resolve(load_documents(document, "search.yaml")), again(1, document)
+    (search,) = resolve(load_documents(document, "search.yaml"))
+    wanted = again(1, document)
     for name in ("load", "environment", "targets", "on_no_targets", "recover_within_seconds", "hooks", "limits"):
         assert getattr(wanted, name) == getattr(search, name), name
     assert wanted.require_approval

@@ -41,7 +41,8 @@ Met = list[object]
 
 
 def request(faults: Sequence[TrafficFault]) -> Met:
-    driver, met = EngineDriver(list(faults), NOW), Met()
+    driver = EngineDriver(list(faults), NOW)
+    met = Met()
     driver.client(get(f"baggage: {trial_token(1, 0)}"))
     if driver.sent[UPSTREAM] and driver.over is None:
         driver.service(OK)
@@ -52,7 +53,8 @@ def request(faults: Sequence[TrafficFault]) -> Met:
 
 
 def call(faults: Sequence[TrafficFault]) -> Met:
-    wire, met = GrpcDriver(), Met()
+    wire = GrpcDriver()
+    met = Met()
     wire.driver.set_faults(*faults)
     with contextlib.suppress(ProtocolError):  # the service is told that the call was cut
         wire.unary(baggage=trial_token(1, 0))

@@ -16,7 +16,10 @@ from raftchaos.onboarding.dependencies import (
 )
 from raftchaos.onboarding.experiments import parse_dependency
 
-SHOP, NGINX, PROXY, FIREFOX = 10, 11, 12, 13
+SHOP = 10
+NGINX = 11
+PROXY = 12
+FIREFOX = 13
 NAMES = {SHOP: "shop", NGINX: "nginx", FIREFOX: "firefox"}
 
 

@@ -12,15 +12,25 @@ from hypothesis import strategies as st
 from raftchaos.errors import InvalidDocument
 from raftchaos.importers.dispatch import import_text
 from raftchaos.importers.units import normalize_cron, parse_seconds, parse_size
-from tests.unit.imports.import_helpers import import_and_validate
+from tests.unit.importers.import_helpers import import_and_validate
 
 
 @pytest.mark.parametrize(
     "text",
-    ["", "a: [", "\x00", "- 1", "just text", "kind: Deployment", "[" * 5000, "a: &a [*a]", "{{ x }}: 1",
-     "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n"
-     "d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: [*d,*d,*d,*d,*d,*d,*d,*d,*d]"],
-)  # fmt: skip
+    [
+        "",
+        "a: [",
+        "\x00",
+        "- 1",
+        "just text",
+        "kind: Deployment",
+        "[" * 5000,
+        "a: &a [*a]",
+        "{{ x }}: 1",
+        "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n"
+        "d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: [*d,*d,*d,*d,*d,*d,*d,*d,*d]",
+    ],
+)
 def test_what_is_no_experiment_is_refused(text: str) -> None:
     with pytest.raises(InvalidDocument):
         import_text(text, "x")
@@ -109,9 +119,13 @@ _DOCUMENTS = st.fixed_dictionaries(
     {},
     optional={
         "apiVersion": st.sampled_from(["chaos-mesh.org/v1alpha1", "mockforge.io/v1"]),
-        "kind": _WORDS, "spec": _VALUES, "metadata": _VALUES, "hooks": _VALUES, "steps": _VALUES,
+        "kind": _WORDS,
+        "spec": _VALUES,
+        "metadata": _VALUES,
+        "hooks": _VALUES,
+        "steps": _VALUES,
     },
-)  # fmt: skip
+)
 
 
 @settings(max_examples=200, deadline=None)

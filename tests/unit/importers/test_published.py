@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.imports.import_helpers import import_and_validate
+from tests.unit.importers.import_helpers import import_and_validate
 
 _FOLDER = Path(__file__).with_name("published")
 

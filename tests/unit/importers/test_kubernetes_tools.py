@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.imports.import_helpers import faults_of, import_and_validate, spec_of
+from tests.unit.importers.import_helpers import faults_of, import_and_validate, spec_of
 
 SHOP = {"namespaces": ["shop"], "labelSelectors": {"app": "web"}}
 WEB = {"namespace": "shop", "selector": {"app": "web"}}
@@ -56,7 +56,7 @@ def _lost(text: str) -> str:
             [("http_modify", {"match": {"path": "/pay"}, "body": "hello", "direction": "downstream"})],
         ),
     ],
-)  # fmt: skip
+)
 def test_chaos_mesh(kind: str, spec: dict[str, Any], faults: Any) -> None:
     assert faults_of(_mesh(kind, **spec)) == faults
     assert spec_of(_mesh(kind, **spec))["steps"][0]["durationSeconds"] in (90, 1)
@@ -298,7 +298,13 @@ def test_two_phases_that_expect_different_answers_of_the_same_page() -> None:
         {"name": "kill", "templateType": "PodChaos", "deadline": "9s", "podChaos": kill},
         *(check("works", "200"), check("fails", "502")),
     ]
-    text = yaml.safe_dump({"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "Workflow", "metadata": {"name": "a"},
-                           "spec": {"entry": "all", "templates": templates}})  # fmt: skip
+    text = yaml.safe_dump(
+        {
+            "apiVersion": "chaos-mesh.org/v1alpha1",
+            "kind": "Workflow",
+            "metadata": {"name": "a"},
+            "spec": {"entry": "all", "templates": templates},
+        }
+    )
     assert [probe["name"] for probe in spec_of(text)["steadyState"]] == ["works"]
     assert "'fails' expects a different response than 'works'" in _lost(text)

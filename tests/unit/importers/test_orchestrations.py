@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.unit.imports.import_helpers import faults_of, import_and_validate, spec_of
+from tests.unit.importers.import_helpers import faults_of, import_and_validate, spec_of
 
 
 @pytest.mark.parametrize("snake", [False, True])

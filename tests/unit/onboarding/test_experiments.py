@@ -118,11 +118,22 @@ def test_the_experiments_are_valid(service: Service) -> None:
 
 def test_a_container_is_found_by_the_proxy_of_docker() -> None:
     commands = [
-        ["/usr/bin/docker-proxy", "-proto", "tcp", "-host-ip", "0.0.0.0", "-host-port", "8080", "-container-ip",
-         "172.18.0.4", "-container-port", "80"],
+        [
+            "/usr/bin/docker-proxy",
+            "-proto",
+            "tcp",
+            "-host-ip",
+            "0.0.0.0",
+            "-host-port",
+            "8080",
+            "-container-ip",
+            "172.18.0.4",
+            "-container-port",
+            "80",
+        ],
         ["nginx: master process"],
         [""],
-    ]  # fmt: skip
+    ]
     assert container_address(8080, commands) == "172.18.0.4"
     assert container_address(80, commands) == ""
 
