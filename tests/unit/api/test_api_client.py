@@ -1,4 +1,4 @@
-"""The API of real servers on loopback, as the client sees it."""
+"""Tests of the API through the client, against real servers on loopback."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from tests.support.fakes.fake_peer import TERM, Document, ServedPeers, TaskDrive
 # ---- reads
 
 
-def joiner(name: str, *, observer: bool = False) -> JoinBody:
-    """What a new peer asks for."""
+def join_request(name: str, *, observer: bool = False) -> JoinBody:
+    """Return the request with which a new peer joins the cluster."""
     return JoinBody(name, "e" * 32, "127.0.0.1:8001", "127.0.0.1:8000", observer=observer)
 
 
-async def test_status_says_who_leads_and_what_is_there(served: ServedPeers) -> None:
+async def test_status_reports_the_leader_the_quorum_and_the_nodes(served: ServedPeers) -> None:
     status = await served.client.status()
     assert status.name == "node-1"
     assert (status.leader, status.term, status.role) == ("node-1", 3, "leader")
@@ -45,7 +45,7 @@ async def test_status_says_who_leads_and_what_is_there(served: ServedPeers) -> N
     assert status.state_hash == served.peers[0].state_hash()
 
 
-async def test_nothing_is_safe_to_start_while_faults_are_on_or_a_service_is_sick(
+async def test_starting_is_unsafe_while_faults_are_active_or_a_service_is_unhealthy(
     served: ServedPeers, document: Document
 ) -> None:
     assert (await served.client.status()).unsafe == ()
@@ -58,7 +58,7 @@ async def test_nothing_is_safe_to_start_while_faults_are_on_or_a_service_is_sick
     await served.client.halt(reason="enough")
     status = await served.client.status(peer=served.addresses[0])
     assert status.faulty == ("node-2",)
-    assert status.confirmed_ms == 1_700_000_000_500, "what it knows is from then"
+    assert status.confirmed_ms == 1_700_000_000_500, "the status dates from the last contact with a quorum"
     assert status.unsafe == (
         "there is no quorum",
         "a halt is in force",
@@ -66,15 +66,15 @@ async def test_nothing_is_safe_to_start_while_faults_are_on_or_a_service_is_sick
     )
 
 
-async def test_a_peer_that_has_not_caught_up_does_not_say_that_it_is_safe_to_start(
+async def test_starting_is_unsafe_at_a_peer_that_has_not_caught_up(
     served: ServedPeers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    behind = replace(served.peers[0].status(), ready=False)
-    monkeypatch.setattr(served.peers[0], "status", lambda: behind)
+    lagging_status = replace(served.peers[0].status(), ready=False)
+    monkeypatch.setattr(served.peers[0], "status", lambda: lagging_status)
     assert (await served.client.status()).unsafe == ("this peer has not caught up with the cluster yet",)
 
 
-async def test_a_list_of_tasks_and_kubernetes_tell_which_steps_have_failed(
+async def test_the_task_list_and_the_kubernetes_status_name_the_failed_steps(
     served: ServedPeers, document: Document
 ) -> None:
     steps = [{"name": name, "scenario": "latency", "continueOnFailure": True} for name in ("slow", "slower")]
@@ -87,7 +87,7 @@ async def test_a_list_of_tasks_and_kubernetes_tell_which_steps_have_failed(
     assert ResourceStatus().with_task_state(row, 0.0).failed_steps == ["slow"]
 
 
-async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(served: ServedPeers) -> None:
+async def test_reads_without_a_quorum_succeed_and_are_marked_as_stale(served: ServedPeers) -> None:
     served.peers[0].quorum = False
     status = await served.client.status(peer=served.addresses[0])
     assert status.stale
@@ -100,10 +100,10 @@ async def test_without_a_quorum_reads_answer_and_say_that_they_may_be_stale(serv
 async def test_a_strong_read_waits_for_what_was_committed(served: ServedPeers, document: Document) -> None:
     served.peers[1].lagging = True
     task = await served.client.submit(document, task_id="t-1")
-    async with insecure_client([served.addresses[1]]) as other:
+    async with insecure_client([served.addresses[1]]) as lagging_client:
         with pytest.raises(NotFound):
-            await other.task("t-1")
-        assert (await other.task("t-1", strong=True)).id == task.id
+            await lagging_client.task("t-1")
+        assert (await lagging_client.task("t-1", strong=True)).id == task.id
 
 
 async def test_a_client_reads_its_own_writes_at_another_peer(served: ServedPeers, document: Document) -> None:
@@ -111,10 +111,10 @@ async def test_a_client_reads_its_own_writes_at_another_peer(served: ServedPeers
     async with insecure_client(served.addresses[:2]) as client:
         await client.submit(document, task_id="t-1")
         await served.stop(0)
-        reading = asyncio.create_task(client.task("t-1"))
-        await asyncio.sleep(0.1)  # the peer is asked while it lags behind
+        read_task = asyncio.create_task(client.task("t-1"))
+        await asyncio.sleep(0.1)  # The request reaches the peer while it lags behind.
         served.peers[1].catch_up()
-        assert (await reading).id == "t-1"
+        assert (await read_task).id == "t-1"
 
 
 async def test_nodes(served: ServedPeers) -> None:
@@ -148,16 +148,16 @@ async def test_faults_and_metrics(served: ServedPeers) -> None:
 
 async def test_a_task_from_submit_to_its_end(served: ServedPeers, document: Document) -> None:
     submitted = await served.client.submit(document)
-    task = submitted.id
-    assert task.startswith("slow-payments-")
+    task_id = submitted.id
+    assert task_id.startswith("slow-payments-")
     assert submitted.status == "pending"
     assert submitted.targets == ("node-1", "node-2", "node-3")
-    driver = TaskDriver(served.log, task)
+    driver = TaskDriver(served.log, task_id)
     driver.plan("node-1", "node-2", "node-3")
     driver.start("node-1")
-    running = await served.client.task(task)
-    assert (running.status, running.current_step) == ("running", 1)
-    (step,) = running.steps
+    running_task = await served.client.task(task_id)
+    assert (running_task.status, running_task.current_step) == ("running", 1)
+    (step,) = running_task.steps
     assert step.status == "running"
     assert step.faults[0].type == "latency"
     assert [run.status for run in step.runs] == ["active", "planned", "planned"]
@@ -167,12 +167,12 @@ async def test_a_task_from_submit_to_its_end(served: ServedPeers, document: Docu
         driver.start(node)
         driver.end(node)
     driver.finish()
-    ended = await served.client.task(task)
-    assert (ended.status, ended.verdict, ended.progress) == ("completed", "observed", 1.0)
-    assert [run.effects[0]["touched"] for run in ended.steps[0].runs] == [7, 7, 7]
+    ended_task = await served.client.task(task_id)
+    assert (ended_task.status, ended_task.verdict, ended_task.progress) == ("completed", "observed", 1.0)
+    assert [run.effects[0]["touched"] for run in ended_task.steps[0].runs] == [7, 7, 7]
 
 
-async def test_the_step_that_broke_the_service_is_told_at_once_and_later(
+async def test_the_breaching_step_is_reported_during_and_after_the_task(
     served: ServedPeers, document: Document
 ) -> None:
     await served.client.submit(document, task_id="t")
@@ -190,14 +190,14 @@ async def test_the_step_that_broke_the_service_is_told_at_once_and_later(
     assert (await served.client.task("t")).broke_in == running.broke_in
 
 
-async def test_the_same_submit_again_changes_nothing(served: ServedPeers, document: Document) -> None:
+async def test_submitting_the_same_task_id_again_changes_nothing(served: ServedPeers, document: Document) -> None:
     first = await served.client.submit(document, task_id="t-1")
     second = await served.client.submit(document, task_id="t-1")
     assert first.submitted_ms == second.submitted_ms
     assert len((await served.client.tasks()).tasks) == 1
 
 
-async def test_a_document_that_is_wrong_is_told_with_all_its_problems(served: ServedPeers, document: Document) -> None:
+async def test_an_invalid_document_is_rejected_with_all_its_problems(served: ServedPeers, document: Document) -> None:
     document["spec"] = {"steps": [{"name": "slow", "scenario": "latencyy", "durationSeconds": -1}], "colour": "red"}
     with pytest.raises(InvalidDocument) as caught:
         await served.client.submit(document)
@@ -207,7 +207,7 @@ async def test_a_document_that_is_wrong_is_told_with_all_its_problems(served: Se
     assert served.peers[0].writes == 0
 
 
-async def test_a_scenario_travels_with_its_orchestration(served: ServedPeers, document: Document) -> None:
+async def test_a_scenario_is_submitted_with_its_orchestration(served: ServedPeers, document: Document) -> None:
     scenario = {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosScenario",
@@ -227,7 +227,7 @@ async def test_preview_changes_nothing(served: ServedPeers, document: Document) 
     assert (await served.client.tasks()).tasks == ()
 
 
-async def test_who_submits_a_task_does_not_approve_it(served: ServedPeers, document: Document) -> None:
+async def test_the_submitter_cannot_approve_a_task(served: ServedPeers, document: Document) -> None:
     spec = {**document["spec"], "safety": {"requireApproval": True}}
     assert (await served.client.submit({**document, "spec": spec}, task_id="t-1")).status == "awaitingApproval"
     with pytest.raises(Refused, match="needs approval from someone other than"):
@@ -245,20 +245,20 @@ async def test_cancel_pause_and_resume(served: ServedPeers, document: Document) 
         await served.client.cancel("t-2")
 
 
-async def test_pages_of_tasks(served: ServedPeers, document: Document) -> None:
-    ids = [(await served.client.submit(document, task_id=f"t-{number}")).id for number in range(7)]
-    for task in ids[:3]:
-        await served.client.cancel(task)
-        TaskDriver(served.log, task).finish()
-    found: list[str] = []
+async def test_the_task_list_is_paginated(served: ServedPeers, document: Document) -> None:
+    task_ids = [(await served.client.submit(document, task_id=f"t-{number}")).id for number in range(7)]
+    for task_id in task_ids[:3]:
+        await served.client.cancel(task_id)
+        TaskDriver(served.log, task_id).finish()
+    listed_ids: list[str] = []
     after = ""
     while True:
         page = await served.client.tasks(limit=2, after=after)
-        found += [task.id for task in page.tasks]
+        listed_ids += [task.id for task in page.tasks]
         after = page.next
         if not after:
             break
-    assert found == ["t-6", "t-5", "t-4", "t-3", "t-2", "t-1", "t-0"]
+    assert listed_ids == ["t-6", "t-5", "t-4", "t-3", "t-2", "t-1", "t-0"]
     with pytest.raises(UsageError):
         await served.client.tasks(after="t-99")
 
@@ -294,26 +294,26 @@ async def test_halt_works_without_a_quorum(served: ServedPeers) -> None:
 
 async def test_proxies_belong_to_the_peer_that_is_asked(served: ServedPeers) -> None:
     client = served.client
-    second = served.addresses[1]
-    added = await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001")
-    assert added.stats is not None
-    assert (added.node, added.listen, added.stats.bytes_up) == ("node-1", "127.0.0.1:9000", 100)
-    assert await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001") == added
+    second_peer = served.addresses[1]
+    proxy = await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001")
+    assert proxy.stats is not None
+    assert (proxy.node, proxy.listen, proxy.stats.bytes_up) == ("node-1", "127.0.0.1:9000", 100)
+    assert await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9001") == proxy
     with pytest.raises(Conflict):
         await client.add_proxy("orders", "127.0.0.1:9000", "127.0.0.1:9002")
-    assert await client.proxies(peer=second) == ()
+    assert await client.proxies(peer=second_peer) == ()
     assert [proxy.name for proxy in await client.proxies()] == ["orders"]
     await client.remove_proxy("orders")
     with pytest.raises(NotFound):
         await client.remove_proxy("orders")
-    ended = await client.add_proxy("tls", "127.0.0.1:9003", "127.0.0.1:9001", certificate="/a.crt", key="/a.key")
-    assert ended.certificate == "/a.crt"
-    assert "/a.key" not in str(ended), "where the key is, is nobody's business"
+    tls_proxy = await client.add_proxy("tls", "127.0.0.1:9003", "127.0.0.1:9001", certificate="/a.crt", key="/a.key")
+    assert tls_proxy.certificate == "/a.crt"
+    assert "/a.key" not in str(tls_proxy), "the path of the private key must not be disclosed"
 
 
 async def test_join(served: ServedPeers) -> None:
-    joined = await served.client.join(joiner("node-4", observer=True))
+    joined = await served.client.join(join_request("node-4", observer=True))
     assert joined.cluster == served.peers[0].cluster
     assert joined.members["node-4"] == "127.0.0.1:8001"
     with pytest.raises(Conflict):
-        await served.client.join(joiner("node-1"))
+        await served.client.join(join_request("node-1"))

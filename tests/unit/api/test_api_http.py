@@ -1,4 +1,4 @@
-"""The API as bytes on a socket: problems, bounds, hostile input, streams that nobody reads."""
+"""Tests of the API over raw HTTP: problem responses, size limits and hostile input."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from raftchaos.http_server.server import aiohttp_logger
 from tests.support.api.plain_http import API, assert_problem
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
-DEEP: list[Any] = []
+DEEPLY_NESTED: list[Any] = []
 for _ in range(100):
-    DEEP = [DEEP]
+    DEEPLY_NESTED = [DEEPLY_NESTED]
 
 # ---- problems
 
@@ -60,7 +60,7 @@ async def test_unknown_paths_and_wrong_methods_are_problems(http: aiohttp.Client
         b'{"a":' * 50_000,
     ],
 )
-async def test_bodies_that_are_no_submission_are_refused(
+async def test_malformed_submission_bodies_are_refused(
     http: aiohttp.ClientSession, served: ServedPeers, body: bytes
 ) -> None:
     async with http.post(f"{API}/tasks", data=body, headers={"Content-Type": "application/json"}) as response:
@@ -75,17 +75,17 @@ async def test_a_submission_without_an_id_gets_one(http: aiohttp.ClientSession) 
         "metadata": {"name": "checkout"},
         "spec": {"steps": [{"name": "test", "scenario": "latency"}]},
     }
-    found = set()
+    task_ids = set()
     for _ in range(2):
         async with http.post(f"{API}/tasks", json={"document": document}) as response:
             assert response.status == 201
-            found.add((await response.json())["id"])
-    assert len(found) == 2
-    assert all(task.startswith("checkout-") for task in found)
+            task_ids.add((await response.json())["id"])
+    assert len(task_ids) == 2
+    assert all(task_id.startswith("checkout-") for task_id in task_ids)
 
 
-@pytest.mark.parametrize("document", [None, 5, [], {}, {"kind": "Pod"}, {"orchestration": None}, DEEP])
-async def test_documents_that_are_none_are_refused(http: aiohttp.ClientSession, document: object) -> None:
+@pytest.mark.parametrize("document", [None, 5, [], {}, {"kind": "Pod"}, {"orchestration": None}, DEEPLY_NESTED])
+async def test_invalid_documents_are_refused(http: aiohttp.ClientSession, document: object) -> None:
     async with http.post(f"{API}/tasks", json={"document": document, "id": "x"}) as response:
         assert (await assert_problem(response, 422, "invalid-document"))["details"]["problems"]
     async with http.post(f"{API}/tasks/preview", json={"document": document}) as response:
@@ -106,7 +106,7 @@ async def test_a_document_that_is_too_large_is_refused(http: aiohttp.ClientSessi
 
 
 @pytest.mark.parametrize("path", ["halt", "tasks/x/cancel", "tasks", "proxies"])
-async def test_half_a_character_is_no_text(http: aiohttp.ClientSession, served: ServedPeers, path: str) -> None:
+async def test_a_lone_surrogate_is_refused(http: aiohttp.ClientSession, served: ServedPeers, path: str) -> None:
     body = b'{"reason": "\\ud800", "document": {"\\udfff": 1}, "id": "x", "name": "a", "listen": "b", "upstream": "c"}'
     async with http.post(f"{API}/{path}", data=body, headers={"Content-Type": "application/json"}) as response:
         assert "surrogate" in (await assert_problem(response, 400, "usage"))["detail"]
@@ -117,7 +117,7 @@ async def test_half_a_character_is_no_text(http: aiohttp.ClientSession, served: 
         assert response.status < 300
 
 
-async def test_a_body_must_say_that_it_is_json(http: aiohttp.ClientSession, served: ServedPeers) -> None:
+async def test_a_body_must_have_the_json_content_type(http: aiohttp.ClientSession, served: ServedPeers) -> None:
     async with http.post(f"{API}/halt", data=b'{"reason": "x"}', headers={"Content-Type": "text/plain"}) as response:
         await assert_problem(response, 400, "usage")
     assert not served.peers[0].halts_held
@@ -126,7 +126,7 @@ async def test_a_body_must_say_that_it_is_json(http: aiohttp.ClientSession, serv
 @pytest.mark.parametrize(
     "query", ["limit=0", "limit=x", "limit=99999", "limit=-1", "after=nobody", "consistency=some", "atLeast=x"]
 )
-async def test_queries_that_mean_nothing_are_refused(http: aiohttp.ClientSession, query: str) -> None:
+async def test_invalid_queries_are_refused(http: aiohttp.ClientSession, query: str) -> None:
     async with http.get(f"{API}/tasks?{query}") as response:
         await assert_problem(response, 400, "usage")
 
@@ -148,20 +148,20 @@ async def test_queries_that_mean_nothing_are_refused(http: aiohttp.ClientSession
         ("/join", {"name": "n"}),
     ],
 )
-async def test_fields_that_are_wrong_are_refused(http: aiohttp.ClientSession, path: str, body: dict[str, Any]) -> None:
+async def test_invalid_fields_are_refused(http: aiohttp.ClientSession, path: str, body: dict[str, Any]) -> None:
     async with http.post(API + path, json=body) as response:
         await assert_problem(response, 400, "usage")
 
 
-@pytest.mark.parametrize("route", [one for one in ROUTES if one.body], ids=lambda route: route.path)
-async def test_each_field_of_each_body_is_refused_in_words(http: aiohttp.ClientSession, route: Any) -> None:
+@pytest.mark.parametrize("route", [route for route in ROUTES if route.body], ids=lambda route: route.path)
+async def test_a_wrong_type_in_any_body_field_causes_no_server_error(http: aiohttp.ClientSession, route: Any) -> None:
     path = re.sub("{.*?}", "x", route.path)
     for field in msgspec.structs.fields(route.body):
         async with http.request(route.method, path, json={field.encode_name: {"": [{}]}}) as response:
             assert response.status < 500, field.encode_name
 
 
-async def test_a_defect_is_a_problem_without_a_traceback(
+async def test_an_internal_error_is_a_problem_without_a_traceback(
     http: aiohttp.ClientSession, served: ServedPeers, caplog: pytest.LogCaptureFixture
 ) -> None:
     served.peers[0].crash = KeyError("an inner name")
@@ -199,43 +199,44 @@ async def test_probes(http: aiohttp.ClientSession, served: ServedPeers) -> None:
         assert response.status == 503
 
 
-async def test_metrics_have_the_type_that_prometheus_wants(http: aiohttp.ClientSession) -> None:
+async def test_metrics_have_the_prometheus_content_type(http: aiohttp.ClientSession) -> None:
     async with http.get("/metrics") as response:
         assert response.headers["Content-Type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
-async def test_the_description_is_the_table_of_routes(http: aiohttp.ClientSession) -> None:
+async def test_the_openapi_document_matches_the_route_table(http: aiohttp.ClientSession) -> None:
     async with http.get(f"{API}/openapi.json") as response:
-        described = await response.json()
-    operations = {(method.upper(), path) for path, methods in described["paths"].items() for method in methods}
+        openapi = await response.json()
+    operations = {(method.upper(), path) for path, methods in openapi["paths"].items() for method in methods}
     assert operations == {(route.method, route.path) for route in ROUTES}
-    assert len({one["operationId"] for methods in described["paths"].values() for one in methods.values()}) == len(
-        ROUTES
-    )
-    schemas = described["components"]["schemas"]
-    references = re.findall(r'"#/components/schemas/(\w+)"', json.dumps(described))
+    assert len(
+        {operation["operationId"] for methods in openapi["paths"].values() for operation in methods.values()}
+    ) == len(ROUTES)
+    schemas = openapi["components"]["schemas"]
+    references = re.findall(r'"#/components/schemas/(\w+)"', json.dumps(openapi))
     assert {"ChaosOrchestration", "ChaosScenario", "Problem"} <= set(references) <= schemas.keys()
     assert schemas["TaskBody"]["required"] == ["document"]
     assert {"certificate", "key"} <= schemas["ProxyBody"]["properties"].keys()
 
 
-def test_every_route_has_a_role_and_what_changes_something_is_for_no_viewer() -> None:
+def test_routes_are_unique_and_viewers_cannot_change_anything() -> None:
     assert len({(route.method, route.path) for route in ROUTES}) == len(ROUTES)
     for route in ROUTES:
-        if route.method != "GET" and not route.path.endswith(("/preview", "/check", "/join")):  # or prove a token
+        # Previews and checks change nothing, and a join proves its own token.
+        if route.method != "GET" and not route.path.endswith(("/preview", "/check", "/join")):
             assert route.role in (Role.OPERATOR, Role.ADMIN)
 
 
 # ---- the port
 
 
-async def test_a_port_in_use_is_told_with_its_address(served: ServedPeers) -> None:
+async def test_a_port_in_use_is_reported_with_its_address(served: ServedPeers) -> None:
     host, _, port = served.addresses[0].rpartition(":")
     with pytest.raises(HostEnvironmentError, match=f"{served.addresses[0]}.*another program listens there"):
         await ApiServer(served.peers[0], SystemClock()).start(host, int(port), ListenerPolicy(insecure=True))
 
 
-async def test_an_address_of_another_machine_is_told(served: ServedPeers) -> None:
+async def test_an_address_of_another_machine_is_reported(served: ServedPeers) -> None:
     with pytest.raises(HostEnvironmentError, match=r"203\.0\.113\.1:1234"):
         await ApiServer(served.peers[0], SystemClock()).start("203.0.113.1", 1234, ListenerPolicy(insecure=True))
     with pytest.raises(HostEnvironmentError, match="no-such-host"):
@@ -244,16 +245,16 @@ async def test_an_address_of_another_machine_is_told(served: ServedPeers) -> Non
         )
 
 
-def test_a_client_gets_every_error_as_the_peer_raised_it() -> None:
+def test_every_error_class_survives_problem_json() -> None:
     for error in error_classes_by_code().values():
         assert type(error_from_problem(json.dumps(error("no").problem()).encode())) is error
 
 
-# ---- what is no HTTP
+# ---- malformed HTTP
 
 
 @pytest.mark.parametrize(
-    "sent",
+    "request_bytes",
     [
         b"GET /" + b"a" * 9000 + b" HTTP/1.1\r\n\r\n",
         b"GET / HTTP/1.1\r\nX: " + b"a" * 20000 + b"\r\n\r\n",
@@ -261,22 +262,22 @@ def test_a_client_gets_every_error_as_the_peer_raised_it() -> None:
         b"FOO / HTTP/1.1\r\n\r\n",
     ],
 )
-async def test_what_is_no_http_is_answered_and_fills_no_log(
-    served: ServedPeers, sent: bytes, caplog: pytest.LogCaptureFixture
+async def test_malformed_http_gets_400_and_logs_no_warning(
+    served: ServedPeers, request_bytes: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     host, port = served.addresses[0].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    writer.write(sent)
-    answer = await asyncio.wait_for(reader.readline(), 10)
+    writer.write(request_bytes)
+    status_line = await asyncio.wait_for(reader.readline(), 10)
     writer.close()
-    assert b" 400 " in answer
+    assert b" 400 " in status_line
     assert [record for record in caplog.records if record.levelname in ("WARNING", "ERROR")] == []
 
 
 @pytest.mark.parametrize(
     "path", ["/tasks/t-1/pause", "/tasks/t-1/resume", "/nodes/node-1/drain", "/nodes/node-1/undrain"]
 )
-async def test_a_request_that_takes_nothing_says_so(http: aiohttp.ClientSession, path: str) -> None:
+async def test_a_route_without_a_body_refuses_one(http: aiohttp.ClientSession, path: str) -> None:
     async with http.post(API + path, json={"reason": "x"}) as response:
         assert "'reason'" in (await assert_problem(response, 400, "usage"))["detail"]
     async with http.post(API + path, json=5) as response:
@@ -295,15 +296,15 @@ async def test_an_ended_task_is_at_the_last_step_that_began(
     await served.client.cancel("t-1")
     driver.end("node-1")
     driver.finish()
-    ended = await served.client.task("t-1")
-    assert (ended.status, ended.current_step, ended.step_count) == ("cancelled", 1, 3)
-    for word in ("pause", "resume"):
-        async with http.post(f"{API}/tasks/t-1/{word}") as response:
-            told = await assert_problem(response, 409, "conflict")
-        assert f"has ended (cancelled), so it cannot be {word}d" in told["detail"]
+    ended_task = await served.client.task("t-1")
+    assert (ended_task.status, ended_task.current_step, ended_task.step_count) == ("cancelled", 1, 3)
+    for action in ("pause", "resume"):
+        async with http.post(f"{API}/tasks/t-1/{action}") as response:
+            problem = await assert_problem(response, 409, "conflict")
+        assert f"has ended (cancelled), so it cannot be {action}d" in problem["detail"]
 
 
-async def test_an_ended_task_of_very_many_steps_claims_no_number_of_them(
+async def test_an_ended_task_whose_steps_were_dropped_has_no_step_count(
     served: ServedPeers, document: dict[str, Any]
 ) -> None:
     step = document["spec"]["steps"][0]
@@ -311,12 +312,12 @@ async def test_an_ended_task_of_very_many_steps_claims_no_number_of_them(
     await served.client.submit(document, task_id="t-1")
     await served.client.cancel("t-1")
     TaskDriver(served.log, "t-1").finish()
-    ended = await served.client.task("t-1")
-    assert "steps" in ended.shed
-    assert (ended.current_step, ended.step_count) == (0, 0)
+    ended_task = await served.client.task("t-1")
+    assert "steps" in ended_task.shed
+    assert (ended_task.current_step, ended_task.step_count) == (0, 0)
 
 
-def test_a_token_in_what_is_no_http_does_not_come_into_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_token_in_malformed_http_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG):
         aiohttp_logger().error("", exc_info=BadHttpMessage("Missing expected CR: b'Authorization: Bearer SECRET\\n'"))
     assert "BadHttpMessage" in caplog.text

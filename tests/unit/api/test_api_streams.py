@@ -1,4 +1,4 @@
-"""Streams of events over plain HTTP: from any event on, with gaps told, and bounded."""
+"""Tests of event streams over plain HTTP: resumption, filtering, heartbeats and limits."""
 
 from __future__ import annotations
 
@@ -19,39 +19,39 @@ from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until
 
 
-async def messages(response: aiohttp.ClientResponse, count: int) -> list[ServerSentEvent]:
+async def read_messages(response: aiohttp.ClientResponse, count: int) -> list[ServerSentEvent]:
     decoder = Decoder()
-    found = list[ServerSentEvent]()
+    messages = list[ServerSentEvent]()
     async with asyncio.timeout(10):
-        async for piece in response.content.iter_any():
-            found += decoder.feed(piece)
-            if len(found) >= count:
+        async for chunk in response.content.iter_any():
+            messages += decoder.feed(chunk)
+            if len(messages) >= count:
                 break
-    return found
+    return messages
 
 
-async def test_a_stream_goes_on_after_its_last_id(
+async def test_a_stream_resumes_after_the_last_event_id(
     http: aiohttp.ClientSession, served: ServedPeers, document: dict[str, Any]
 ) -> None:
     async with http.get(f"{API}/events", params={"after": "0-0"}) as response:
         assert response.content_type == "text/event-stream"
-        first = (await messages(response, 3))[:3]
+        first = (await read_messages(response, 3))[:3]
     async with http.get(f"{API}/events", headers={"Last-Event-ID": first[1].id}) as response:
-        assert (await messages(response, 1))[0] == first[2]
+        assert (await read_messages(response, 1))[0] == first[2]
     assert json.loads(first[2].data)["id"] == first[2].id
     async with http.get(f"{API}/events", headers={"Last-Event-ID": "nonsense"}) as response:
         await assert_problem(response, 400, "usage")
 
 
-async def test_a_stream_of_one_task_holds_no_other(
+async def test_a_stream_of_one_task_has_no_events_of_other_tasks(
     http: aiohttp.ClientSession, served: ServedPeers, document: dict[str, Any]
 ) -> None:
     for task in ("t-1", "t-2"):
         await served.client.submit(document, task_id=task)
         TaskDriver(served.log, task).plan("node-1")
     async with http.get(f"{API}/events", params={"after": "0", "task": "t-2"}) as response:
-        found = await messages(response, 2)
-    assert {json.loads(message.data)["task"] for message in found} == {"t-2"}
+        messages = await read_messages(response, 2)
+    assert {json.loads(message.data)["task"] for message in messages} == {"t-2"}
 
 
 async def test_the_number_of_streams_is_bounded(
@@ -65,12 +65,12 @@ async def test_the_number_of_streams_is_bounded(
     first.close()
     second.close()
 
-    async def free() -> bool:
+    async def has_free_slot() -> bool:
         async with http.get(f"{API}/events") as response:
             return response.status == 200
 
     async with asyncio.timeout(10):
-        while not await free():  # noqa: ASYNC110 - the server notices by itself that its readers are gone
+        while not await has_free_slot():  # noqa: ASYNC110 - the server notices by itself that its readers are gone
             await asyncio.sleep(0.05)
 
 
@@ -83,21 +83,23 @@ async def test_a_silent_stream_has_heartbeats(http: aiohttp.ClientSession, monke
             data += await response.content.readany()
 
 
-async def test_a_reader_that_takes_nothing_is_cut_off(served: ServedPeers, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_reader_that_stops_reading_is_disconnected(
+    served: ServedPeers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "SSE_WRITE_TIMEOUT", 0.2)
     host, _, port = served.addresses[0].rpartition(":")
     with socket.create_connection((host, int(port))) as reader:
         reader.sendall(f"GET {API}/events HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         context = served.servers[0]._context
         await until(lambda: context.stream_slots)
-        places = itertools.count(served.peers[0].applied_index + 1)
+        indexes = itertools.count(served.peers[0].applied_index + 1)
 
-        def flooded() -> bool:
-            event = Event(next(places), 0, EventType.HALTED, 0, data={"reason": "x" * 100_000})
+        def flood_until_disconnected() -> bool:
+            event = Event(next(indexes), 0, EventType.HALTED, 0, data={"reason": "x" * 100_000})
             served.peers[0].machine.events.add([event])
             return not context.stream_slots
 
-        await until(flooded, 60)
+        await until(flood_until_disconnected, 60)
 
 
 async def test_stopping_ends_the_streams_at_once(served: ServedPeers, http: aiohttp.ClientSession) -> None:

@@ -1,4 +1,4 @@
-"""Who may call what: the table of roles, tokens, certificates, the local user's socket, browsers of other sites."""
+"""Tests of access control: roles, tokens, certificates, the local user's socket and cross-site requests."""
 
 from __future__ import annotations
 
@@ -37,10 +37,14 @@ from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 API = "/api/v1"
 
 
-async def test_all_who_only_read_share_the_time(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
-    shared = []
-    fair = CpuBudget.run
-    monkeypatch.setattr(CpuBudget, "run", lambda times, who, answer: shared.append(who) or fair(times, who, answer))
+async def test_all_readers_share_one_cpu_budget(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
+    charged_callers = []
+    original_run = CpuBudget.run
+    monkeypatch.setattr(
+        CpuBudget,
+        "run",
+        lambda budget, caller, handler: charged_callers.append(caller) or original_run(budget, caller, handler),
+    )
     server = ApiServer(secured.peer, SystemClock())
     address = await server.start("127.0.0.1", 0, ListenerPolicy(metrics_allow=("127.0.0.0/8",)))
     async with http_session(f"http://{address}") as session:
@@ -49,72 +53,85 @@ async def test_all_who_only_read_share_the_time(secured: SecuredPeer, monkeypatc
         for role in ("viewer", "operator"):
             assert (await session.get("/metrics", headers=bearer_header(secured.token(role)))).status == 200
     await server.stop()
-    peer = peer_files(secured.folder / "peer", secured.authority, "node-2", directory=DIRECTORY)[1]
+    peer_chain = peer_files(secured.folder / "peer", secured.authority, "node-2", directory=DIRECTORY)[1]
     for method, path in (("GET", "proxies"), ("POST", "halt")):
-        assert (await secured.ask(method, f"{API}/{path}", chain=peer))[0] == 200
-    assert [who.rpartition(" ")[2] for who in shared] == ["127.0.0.1", "127.0.0.1", "viewer", "node-2"], (
-        "it asks for others"
-    )
+        assert (await secured.ask(method, f"{API}/{path}", chain=peer_chain))[0] == 200
+    assert [caller.rpartition(" ")[2] for caller in charged_callers] == [
+        "127.0.0.1",
+        "127.0.0.1",
+        "viewer",
+        "node-2",
+    ], "a peer forwards the requests of other callers, so its reads are charged too"
 
 
-async def test_no_node_looks_at_its_machine_for_a_viewer(
+async def test_a_preview_for_a_viewer_inspects_no_machine(
     secured: SecuredPeer, document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    looks: list[str] = []
+    inspections: list[str] = []
     for name in ("resolve_pods", "check_targets"):
-        real = getattr(secured.peer, name)
-        monkeypatch.setattr(secured.peer, name, lambda *told, name=name, real=real: looks.append(name) or real(*told))
-    pods = {**document, "spec": {**document["spec"], "targetPods": {"namespace": "shop", "selector": {"app": "web"}}}}
-    said = []
+        original = getattr(secured.peer, name)
+        monkeypatch.setattr(
+            secured.peer, name, lambda *args, name=name, original=original: inspections.append(name) or original(*args)
+        )
+    pod_document = {
+        **document,
+        "spec": {**document["spec"], "targetPods": {"namespace": "shop", "selector": {"app": "web"}}},
+    }
+    outcomes = []
     for caller in (bearer_header(secured.token("viewer")), bearer_header(secured.token("operator"))):
-        for one in (document, pods):
-            status, answer = await secured.ask("POST", f"{API}/tasks/preview", headers=caller, json={"document": one})
-            said.append((status, answer["accepted"], answer.get("asked", False), len(looks)))
-    assert said == [(200, True, False, 0), (200, False, False, 0), (200, True, True, 2), (200, False, False, 3)]
+        for experiment in (document, pod_document):
+            status, answer = await secured.ask(
+                "POST", f"{API}/tasks/preview", headers=caller, json={"document": experiment}
+            )
+            outcomes.append((status, answer["accepted"], answer.get("asked", False), len(inspections)))
+    assert outcomes == [(200, True, False, 0), (200, False, False, 0), (200, True, True, 2), (200, False, False, 3)]
 
 
-def path_of(path: str) -> str:
+def fill_placeholders(path: str) -> str:
     return path.replace("{name}", "node-9").replace("{id}", "none").replace("{metric}", "requests")
 
 
-# ---- the table
+# ---- the route table
 
 
-async def test_every_handler_stands_in_the_table_and_behind_the_guard(secured: SecuredPeer) -> None:
-    for port in secured.server._listeners:
-        served = {(route.method, route.resource.canonical) for route in port.router.routes() if route.resource}
-        assert served == {(route.method, route.path) for route in ROUTES}
+async def test_every_listener_serves_exactly_the_route_table(secured: SecuredPeer) -> None:
+    for listener in secured.server._listeners:
+        served_routes = {
+            (route.method, route.resource.canonical) for route in listener.router.routes() if route.resource
+        }
+        assert served_routes == {(route.method, route.path) for route in ROUTES}
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
-async def test_each_route_answers_its_role_and_those_above_it_only(secured: SecuredPeer, route: Any) -> None:
-    path = path_of(route.path)
+async def test_each_route_admits_only_its_role_and_higher_ones(secured: SecuredPeer, route: Any) -> None:
+    path = fill_placeholders(route.path)
     if path.endswith("/events"):
-        path += "?after=nonsense"  # refused at once: the stream would not end
-    status, told = await secured.ask(route.method, path)
+        # A valid stream would never end, so this query makes the request fail at once.
+        path += "?after=nonsense"
+    status, body = await secured.ask(route.method, path)
     if route.path.endswith("/join"):
-        assert told["code"] in ("usage", "unauthenticated")
+        assert body["code"] in ("usage", "unauthenticated")
     elif path in ("/healthz", "/readyz"):
-        assert set(told) == {"live", "ready"}
+        assert set(body) == {"live", "ready"}
     elif route.role is Role.OPEN:  # the console's page and its form
         assert status != 403
     else:
-        assert (status, told["code"]) == (401, "unauthenticated")
+        assert (status, body["code"]) == (401, "unauthenticated")
     for role in ASSIGNABLE_ROLES:
-        status, told = await secured.ask(route.method, path, headers=bearer_header(secured.token(role)))
+        status, body = await secured.ask(route.method, path, headers=bearer_header(secured.token(role)))
         if route.role.allows(Role.VIEWER) and not role.allows(route.role):
-            assert (status, told["code"]) == (403, "forbidden")
-            assert str(route.role) in told["detail"]
+            assert (status, body["code"]) == (403, "forbidden")
+            assert str(route.role) in body["detail"]
         elif not route.path.endswith("/join"):
             assert status not in (401, 403)
 
 
-async def test_a_stranger_says_little(secured: SecuredPeer) -> None:
+async def test_the_body_of_an_anonymous_caller_is_limited(secured: SecuredPeer) -> None:
     body = {"token": "x" * limits.MAX_ANONYMOUS_BODY_BYTES}
     assert (await secured.ask("POST", f"{API}/join", json=body))[0] == 413
 
 
-async def test_what_is_not_in_the_table_answers_nobody(secured: SecuredPeer) -> None:
+async def test_unlisted_routes_are_not_served(secured: SecuredPeer) -> None:
     admin = bearer_header(secured.token("admin"))
     for path in ("/api", f"{API}/nothing", "/console", "/console/", f"{API}/status/"):
         assert (await secured.ask("GET", path, headers=admin))[0] == 404
@@ -125,71 +142,71 @@ async def test_what_is_not_in_the_table_answers_nobody(secured: SecuredPeer) -> 
 
 
 @pytest.mark.parametrize("header", ["", "Bearer", "Basic abc", "Bearer x", "Bearer rct_0000000000000000_" + "A" * 43])
-async def test_what_is_no_token_opens_nothing(secured: SecuredPeer, header: str) -> None:
+async def test_an_invalid_authorization_header_is_refused(secured: SecuredPeer, header: str) -> None:
     assert (await secured.ask("GET", f"{API}/status", headers={"Authorization": header}))[0] == 401
 
 
-async def test_a_token_of_another_secret_is_refused(secured: SecuredPeer) -> None:
-    good = secured.token("admin")
-    other = secured.token("viewer")
-    mixed = "_".join([*good.split("_")[:2], other.split("_", 2)[2]])
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(mixed)))[0] == 401
+async def test_a_token_with_the_secret_of_another_is_refused(secured: SecuredPeer) -> None:
+    admin_token = secured.token("admin")
+    viewer_token = secured.token("viewer")
+    mixed_token = "_".join([*admin_token.split("_")[:2], viewer_token.split("_", 2)[2]])
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(mixed_token)))[0] == 401
 
 
-async def test_a_token_is_good_until_it_is_revoked_or_ends(secured: SecuredPeer) -> None:
+async def test_a_token_is_valid_until_it_is_revoked_or_expires(secured: SecuredPeer) -> None:
     token = secured.token("viewer")
     assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 200
     secured.peer.write(commands.RevokeToken("viewer"))
     assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 401
     secured.peer._log.now_ms -= 60_000
-    ended = secured.token("viewer", seconds=30)
-    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(ended)))[0] == 401
+    expired_token = secured.token("viewer", seconds=30)
+    assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(expired_token)))[0] == 401
 
 
-async def test_whoever_names_a_token_by_its_whole_text_does_not_give_it_away(secured: SecuredPeer) -> None:
+async def test_revoking_a_token_by_its_full_text_does_not_disclose_it(secured: SecuredPeer) -> None:
     admin = secured.token("admin")
-    one = secured.token("viewer", name="one")
-    two = secured.token("viewer", name="two")
-    join = new_join_token(secured.authority.fingerprint)
-    secured.peer.write(commands.CreateJoinToken(join.id, join.public_key, 60, False))
+    first_token = secured.token("viewer", name="one")
+    second_token = secured.token("viewer", name="two")
+    join_token = new_join_token(secured.authority.fingerprint)
+    secured.peer.write(commands.CreateJoinToken(join_token.id, join_token.public_key, 60, False))
     credentials = Credentials.of(f"{admin}@{secured.authority.fingerprint}")
     async with Client([secured.address], credentials=credentials) as client:
-        for text in (one, f"{two}@{secured.authority.fingerprint}", join.text):
+        for text in (first_token, f"{second_token}@{secured.authority.fingerprint}", join_token.text):
             await client.revoke_token(text)
         with pytest.raises(UsageError) as caught:
-            await client.revoke_token(one + "x")
-        assert one not in str(caught.value)
+            await client.revoke_token(first_token + "x")
+        assert first_token not in str(caught.value)
     access = secured.peer.state.access
     assert [token.name for token in access.tokens.values()] == ["admin"]
     assert not access.join_tokens
-    status, told = await secured.ask("DELETE", f"{API}/tokens/{one}x", headers=bearer_header(admin))
+    status, body = await secured.ask("DELETE", f"{API}/tokens/{first_token}x", headers=bearer_header(admin))
     assert status == 400
-    assert one not in str(told)
+    assert first_token not in str(body)
 
 
-async def test_guessing_is_counted_and_a_good_token_is_served_meanwhile(
+async def test_guessing_is_rate_limited_while_a_valid_token_still_works(
     secured: SecuredPeer, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
     token = secured.token("viewer")
-    found = [(await secured.ask("GET", f"{API}/status", headers=bearer_header("rct_guess")))[0] for _ in range(25)]
-    assert found[0] == 401
-    assert found[-1] == 429
+    statuses = [(await secured.ask("GET", f"{API}/status", headers=bearer_header("rct_guess")))[0] for _ in range(25)]
+    assert statuses[0] == 401
+    assert statuses[-1] == 429
     assert (await secured.ask("GET", f"{API}/status", headers=bearer_header(token)))[0] == 200
     assert token not in caplog.text
     assert "rct_guess" not in caplog.text
 
 
-@pytest.mark.parametrize("place", [10, 40])
-@pytest.mark.parametrize("wrong", ["\n", "\u00a0", " "])
-def test_a_token_that_was_damaged_on_its_way_is_refused_and_not_shown(place: int, wrong: str) -> None:
+@pytest.mark.parametrize("position", [10, 40])
+@pytest.mark.parametrize("character", ["\n", "\u00a0", " "])
+def test_a_damaged_token_is_refused_and_not_echoed(position: int, character: str) -> None:
     token = new_api_token().text
     with pytest.raises(UsageError, match="not an API token") as caught:
-        Credentials.of(f"{token[:place]}{wrong}{token[place:]}@{'0' * 64}")
+        Credentials.of(f"{token[:position]}{character}{token[position:]}@{'0' * 64}")
     assert token[-20:] not in str(caught.value)
 
 
-async def test_the_client_shows_its_token_to_its_cluster_only(secured: SecuredPeer, tmp_path: Path) -> None:
+async def test_the_client_sends_its_token_only_to_its_own_cluster(secured: SecuredPeer, tmp_path: Path) -> None:
     token = secured.token("viewer")
     credentials = Credentials.of(f"{token}@{secured.authority.fingerprint}")
     assert token not in repr(credentials)
@@ -211,18 +228,18 @@ async def test_the_client_shows_its_token_to_its_cluster_only(secured: SecuredPe
 # ---- certificates
 
 
-async def test_a_certificate_says_who_calls(secured: SecuredPeer) -> None:
-    kept = secured.token("operator", name="ci").split("_")[1]
-    chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=kept)[1]
+async def test_a_certificate_identifies_the_caller(secured: SecuredPeer) -> None:
+    token_id = secured.token("operator", name="ci").split("_")[1]
+    chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=token_id)[1]
     assert (await secured.ask("POST", f"{API}/halt", json={"reason": "x"}, chain=chain))[0] == 200
     assert (await secured.ask("GET", f"{API}/tokens", chain=chain))[0] == 403
     peer = peer_files(secured.folder / "peer", secured.authority, "node-2", directory=DIRECTORY)[1]
     assert (await secured.ask("GET", f"{API}/tokens", chain=peer))[0] == 200
 
 
-async def test_a_revoked_certificate_stays_so_when_there_is_a_token_of_its_name_again(secured: SecuredPeer) -> None:
-    kept = secured.token("operator", name="ci").split("_")[1]
-    chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=kept)[1]
+async def test_a_certificate_stays_revoked_when_its_token_name_is_reused(secured: SecuredPeer) -> None:
+    token_id = secured.token("operator", name="ci").split("_")[1]
+    chain = peer_files(secured.folder / "ci", secured.authority, "ci", kind="operator", token=token_id)[1]
     secured.peer.write(commands.RevokeToken("ci"))
     assert (await secured.ask("GET", f"{API}/status", chain=chain))[0] == 401
     secured.token("operator", name="ci")
@@ -239,11 +256,11 @@ async def test_an_event_stream_ends_with_its_token(secured: SecuredPeer) -> None
         assert response.status == 200
         secured.peer.write(commands.RevokeToken("viewer"))
         async with asyncio.timeout(10):
-            told = await response.read()
-    assert b"tokenRevoked" not in told, "nothing is told after it"
+            stream_body = await response.read()
+    assert b"tokenRevoked" not in stream_body, "no event may be sent after the revocation"
 
 
-async def test_of_too_many_connections_one_that_has_not_said_who_calls_is_closed(
+async def test_unauthenticated_connections_are_closed_first_at_the_limit(
     secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 3)
@@ -254,26 +271,24 @@ async def test_of_too_many_connections_one_that_has_not_said_who_calls_is_closed
         session.get(url, headers=bearer_header(secured.token("viewer"))) as response,
     ):
         host, _, port = secured.address.rpartition(":")
-        strangers = [
+        anonymous_connections = [
             await asyncio.open_connection(host, int(port), ssl=client_context(secured.authorities)) for _ in range(4)
         ]
         async with asyncio.timeout(10):
-            for reader, _ in strangers[:2]:
+            for reader, _ in anonymous_connections[:2]:
                 with contextlib.suppress(ConnectionError):
                     assert await reader.read() == b""
             secured.peer.write(commands.DrainNode("node-2", True))
             while b"node-2" not in await response.content.readline():
                 pass
-        for reader, writer in strangers[2:]:
+        for reader, writer in anonymous_connections[2:]:
             writer.write(f"GET /readyz HTTP/1.1\r\nHost: {secured.address}\r\n\r\n".encode())
             assert (await reader.readline()).startswith(b"HTTP/1.1")
-        for _, writer in strangers:
+        for _, writer in anonymous_connections:
             writer.close()
 
 
-async def test_a_body_that_does_not_come_is_not_waited_for(
-    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_missing_body_times_out(secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HTTP_BODY_TIMEOUT", 0.1)
     host, _, port = secured.address.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port), ssl=client_context(secured.authorities))
@@ -297,7 +312,7 @@ async def test_a_removed_peers_certificate_and_one_of_another_directory_are_refu
         await secured.ask("GET", f"{API}/status", chain=foreign)
 
 
-async def test_a_peer_may_have_a_certificate_of_its_owners_ca(
+async def test_a_peer_may_have_a_certificate_from_an_external_ca(
     secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chain = peer_files(secured.folder / "peer", secured.authority, "x")[1]
@@ -309,7 +324,7 @@ async def test_a_peer_may_have_a_certificate_of_its_owners_ca(
 # ---- the local user
 
 
-async def test_the_user_of_the_peer_needs_nothing_on_its_machine(secured: SecuredPeer) -> None:
+async def test_the_local_user_needs_no_credentials_on_the_socket(secured: SecuredPeer) -> None:
     assert stat.S_IMODE(secured.socket.stat().st_mode) == 0o600
     connector = aiohttp.UnixConnector(path=str(secured.socket))
     async with http_session("http://127.0.0.1:1", connector=connector) as session:
@@ -317,21 +332,21 @@ async def test_the_user_of_the_peer_needs_nothing_on_its_machine(secured: Secure
             assert response.status == 201
         async with session.get("/readyz") as response:
             assert "reasons" in await response.json()
-    kept = next(iter(secured.peer.state.access.tokens.values()))
-    assert kept.created_by in (getpass.getuser(), str(os.geteuid()), "")
+    token = next(iter(secured.peer.state.access.tokens.values()))
+    assert token.created_by in (getpass.getuser(), str(os.geteuid()), "")
 
 
 # ---- browsers
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:80", "", "127.0.0.1.evil.example", "[x"])
-async def test_a_name_that_is_not_the_peers_is_refused(secured: SecuredPeer, host: str) -> None:
+async def test_a_foreign_host_header_is_refused(secured: SecuredPeer, host: str) -> None:
     headers = {**bearer_header(secured.token("admin")), "Host": host}
     assert (await secured.ask("GET", f"{API}/status", headers=headers))[0] in (400, 403)
 
 
 @pytest.mark.parametrize("host", ["peer.example", "peer.example:7480", "PEER.example", "10.1.2.3", "[::1]:7480"])
-async def test_its_own_names_and_any_address_are_fine(secured: SecuredPeer, host: str) -> None:
+async def test_the_peers_own_host_names_and_any_ip_address_are_accepted(secured: SecuredPeer, host: str) -> None:
     headers = {**bearer_header(secured.token("admin")), "Host": host}
     assert (await secured.ask("GET", f"{API}/status", headers=headers))[0] == 200
 
@@ -340,17 +355,17 @@ async def test_a_page_of_another_site_is_refused(secured: SecuredPeer) -> None:
     headers = bearer_header(secured.token("admin"))
     for origin in ("https://evil.example", "null", "http://127.0.0.1:1", "http://[x"):
         assert (await secured.ask("GET", f"{API}/status", headers={**headers, "Origin": origin}))[0] == 403
-    same = {**headers, "Origin": f"https://{secured.address}"}
-    assert (await secured.ask("GET", f"{API}/status", headers=same))[0] == 200
+    same_origin_headers = {**headers, "Origin": f"https://{secured.address}"}
+    assert (await secured.ask("GET", f"{API}/status", headers=same_origin_headers))[0] == 200
 
 
-async def test_who_asks_over_the_socket_does_not_turn_to_whoever_has_the_port(secured: SecuredPeer) -> None:
+async def test_a_socket_client_does_not_fall_back_to_the_tcp_port(secured: SecuredPeer) -> None:
     server = ApiServer(secured.peer, SystemClock())
     address = await server.start("127.0.0.1", 0, ListenerPolicy(insecure=True))
     async with Client([address], credentials=Credentials(socket=secured.socket)) as client:
         assert (await client.status()).cluster == CLUSTER
-    gone = Credentials(socket=secured.folder / "gone.sock")
-    async with Client([address], timeout=0.5, credentials=gone) as client:
+    missing_socket = Credentials(socket=secured.folder / "gone.sock")
+    async with Client([address], timeout=0.5, credentials=missing_socket) as client:
         with pytest.raises(Unreachable):
             await client.status()
     await server.stop()
@@ -378,23 +393,23 @@ async def test_a_join_proves_its_token_to_this_server(secured: SecuredPeer) -> N
     body = {"name": "node-9", "directory": "d" * 32, "raftAddress": "127.0.0.1:1", "apiAddress": "127.0.0.1:2"}
 
     async def join(proof: bytes, **changes: str) -> int:
-        sent = {**body, **changes, "token": token.id, "proof": base64.b64encode(proof).decode()}
-        return (await secured.ask("POST", f"{API}/join", json=sent))[0]
+        signed_body = {**body, **changes, "token": token.id, "proof": base64.b64encode(proof).decode()}
+        return (await secured.ask("POST", f"{API}/join", json=signed_body))[0]
 
-    server = secured.peer.access.certificate
+    server_certificate = secured.peer.access.certificate
     assert await join(token.sign_request(b"a man in the middle", body)) == 401
-    assert await join(token.sign_request(server, body), name="node-8") == 401
-    assert await join(new_join_token("a" * 64).sign_request(server, body)) == 401
+    assert await join(token.sign_request(server_certificate, body), name="node-8") == 401
+    assert await join(new_join_token("a" * 64).sign_request(server_certificate, body)) == 401
     assert (await secured.ask("POST", f"{API}/join", json=body))[0] == 401
     viewer = bearer_header(secured.token("viewer"))
     assert (await secured.ask("POST", f"{API}/join", json=body, headers=viewer))[0] == 403
-    assert await join(token.sign_request(server, body)) == 200
-    found = [await join(b"a guess") for _ in range(30)]
-    assert (found[0], found[-1]) == (401, 429)
-    assert await join(token.sign_request(server, body)) == 200
+    assert await join(token.sign_request(server_certificate, body)) == 200
+    statuses = [await join(b"a guess") for _ in range(30)]
+    assert (statuses[0], statuses[-1]) == (401, 429)
+    assert await join(token.sign_request(server_certificate, body)) == 200
 
 
-def test_errors_of_callers_have_their_statuses() -> None:
-    found = {error.spec.http_status for error in (Unauthenticated, Forbidden, TooManyFailures)}
-    assert found == {401, 403, 429}
+def test_authentication_errors_have_their_http_statuses() -> None:
+    statuses = {error.spec.http_status for error in (Unauthenticated, Forbidden, TooManyFailures)}
+    assert statuses == {401, 403, 429}
     assert limits.MAX_CALLER_LENGTH > 253  # a host name

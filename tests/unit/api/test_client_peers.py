@@ -1,4 +1,7 @@
-"""Which peer a client asks when some are dead, frozen, busy or without a quorum; real servers on loopback."""
+"""Tests of how the client chooses a peer when some are dead, frozen, busy or without a quorum.
+
+The peers are real servers on loopback.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,10 @@ from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import Document, ServedPeers, TaskDriver
 from tests.support.waiting import until
 
-# ---- peers in turn
+# ---- trying one peer after another
 
 
-async def test_a_dead_peer_is_passed_over(served: ServedPeers) -> None:
+async def test_a_dead_peer_is_skipped(served: ServedPeers) -> None:
     await served.stop(0)
     assert (await served.client.status()).name == "node-2"
 
@@ -38,7 +41,7 @@ async def test_a_write_goes_to_a_peer_that_has_a_quorum(served: ServedPeers, doc
     assert (await served.client.submit(document, task_id="t-1")).id == "t-1"
 
 
-async def test_without_any_quorum_a_write_says_who_is_missing(served: ServedPeers, document: Document) -> None:
+async def test_a_write_without_a_quorum_reports_the_missing_peers(served: ServedPeers, document: Document) -> None:
     for peer in served.peers:
         peer.quorum = False
     with pytest.raises(NoQuorum, match="1 peer is missing for a majority of the 3 voters") as caught:
@@ -58,46 +61,46 @@ async def test_an_unknown_outcome_is_repeated_with_the_same_id(served: ServedPee
     assert len(served.peers[0].state.tasks) == 1
 
 
-async def test_a_schedule_is_triggered_once_also_if_the_answer_is_lost(
+async def test_a_schedule_is_triggered_once_even_if_the_response_is_lost(
     served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = served.peers[0]
-    submit = first.submit
+    first_peer = served.peers[0]
+    submit = first_peer.submit
 
-    async def unheard(task: str, orchestration: ResolvedOrchestration) -> None:
+    async def submit_and_lose_response(task: str, orchestration: ResolvedOrchestration) -> None:
         await submit(task, orchestration)
         raise OutcomeUnknown("the leader changed")
 
     await served.client.save_schedule({**document, "spec": {**document["spec"], "schedule": "0 2 * * *"}})
-    monkeypatch.setattr(first, "submit", unheard)
+    monkeypatch.setattr(first_peer, "submit", submit_and_lose_response)
     task = await served.client.trigger_schedule("slow-payments")
-    assert list(first.state.tasks) == [task.id]
+    assert list(first_peer.state.tasks) == [task.id]
 
 
-async def test_a_schedule_whose_only_time_is_over_is_refused_unless_it_had_it(
+async def test_a_start_time_in_the_past_is_refused_only_for_a_new_schedule(
     served: ServedPeers, document: Document
 ) -> None:
-    once = {**document, "spec": {**document["spec"], "schedule": {"at": "2020-01-31T14:30"}}}
+    in_the_past = {**document, "spec": {**document["spec"], "schedule": {"at": "2020-01-31T14:30"}}}
     with pytest.raises(Refused, match="its only start time is in the past"):
-        await served.client.save_schedule(once)
-    later = {**document, "spec": {**document["spec"], "schedule": {"at": "2999-01-31T14:30"}}}
-    await served.client.save_schedule(later)
-    assert (await served.client.save_schedule(once)).upcoming_ms == ()
+        await served.client.save_schedule(in_the_past)
+    in_the_future = {**document, "spec": {**document["spec"], "schedule": {"at": "2999-01-31T14:30"}}}
+    await served.client.save_schedule(in_the_future)
+    assert (await served.client.save_schedule(in_the_past)).upcoming_ms == ()
 
 
-async def test_what_kubernetes_told_a_peer_is_told(
+async def test_an_error_of_the_kubernetes_api_reaches_the_client(
     served: ServedPeers, document: Document, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def with_pods(_: ResolvedOrchestration) -> ResolvedOrchestration:
+    async def forbid_pods(_: ResolvedOrchestration) -> ResolvedOrchestration:
         raise ApiServerFailed("the API server: pods is forbidden", 403)
 
-    monkeypatch.setattr(served.peers[0], "resolve_pods", with_pods)
-    with pytest.raises(ApiServerFailed, match="pods is forbidden") as told:
+    monkeypatch.setattr(served.peers[0], "resolve_pods", forbid_pods)
+    with pytest.raises(ApiServerFailed, match="pods is forbidden") as caught:
         await served.client.submit(document)
-    assert told.value.spec.exit_code == 3
+    assert caught.value.spec.exit_code == 3
 
 
-async def test_an_outcome_that_stays_unknown_is_said(served: ServedPeers, document: Document) -> None:
+async def test_an_outcome_that_stays_unknown_is_reported(served: ServedPeers, document: Document) -> None:
     served.peers[0].error = OutcomeUnknown("the leader changed")
     served.peers[1].error = served.peers[2].error = NoQuorum("no majority")
     async with insecure_client(served.addresses, timeout=0.5) as client:
@@ -115,34 +118,34 @@ async def test_a_busy_peer_is_tried_again(served: ServedPeers, document: Documen
         assert (await submitting).id == "t-1"
 
 
-async def test_nobody_there() -> None:
+async def test_a_refused_connection_is_reported_with_its_address() -> None:
     async with insecure_client(["127.0.0.1:1"]) as client:
         with pytest.raises(Unreachable, match=r"127\.0\.0\.1:1: Connection refused"):
             await client.status()
 
 
-async def test_whoever_is_no_peer_is_passed_over(served: ServedPeers) -> None:
-    """Some other HTTP server, and something that speaks no HTTP."""
+async def test_a_server_that_is_not_a_peer_is_skipped(served: ServedPeers) -> None:
+    """The server responds with HTML or with a plain 404, as some other HTTP server would."""
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        first = await reader.readline()
-        body = b"" if b"/nodes" in first else b"<html>"
-        status = b"404 Not Found" if b"/nodes" in first else b"200 OK"
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        request_line = await reader.readline()
+        body = b"" if b"/nodes" in request_line else b"<html>"
+        status = b"404 Not Found" if b"/nodes" in request_line else b"200 OK"
         writer.write(b"HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
         writer.close()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
-        other = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        async with insecure_client([other, served.addresses[1]]) as client:
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        other_server = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with insecure_client([other_server, served.addresses[1]]) as client:
             assert (await client.status()).name == "node-2"
-        async with insecure_client([other]) as client:
-            for asking in (client.status, client.nodes):
+        async with insecure_client([other_server]) as client:
+            for request in (client.status, client.nodes):
                 with pytest.raises(Unreachable, match="is this the API address of a raftchaos peer") as caught:
-                    await asking()
-                assert other in str(caught.value)
+                    await request()
+                assert other_server in str(caught.value)
 
 
-async def test_a_defect_of_a_peer_is_told_without_its_inside(served: ServedPeers, document: Document) -> None:
+async def test_an_internal_error_of_a_peer_hides_its_details(served: ServedPeers, document: Document) -> None:
     served.peers[0].crash = ValueError("secret inside")
     with pytest.raises(RaftchaosError) as caught:
         await served.client.submit(document)
@@ -151,7 +154,7 @@ async def test_a_defect_of_a_peer_is_told_without_its_inside(served: ServedPeers
 
 
 @pytest.mark.parametrize("text", ["nohost", ":1", "a:", "a:0", "a:99999", "a:b"])
-def test_what_is_no_peer_is_refused(text: str) -> None:
+def test_an_invalid_peer_address_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
         parse_peers(text)
 
@@ -160,23 +163,23 @@ def test_peers_are_read_from_a_list() -> None:
     assert parse_peers("a:1, http://b:2/,") == ["a:1", "b:2"]
 
 
-def test_task_ids_are_the_name_and_chance() -> None:
-    one, two = (new_task_id({"metadata": {"name": "x"}}) for _ in range(2))
-    assert one.startswith("x-")
-    assert one != two
+def test_task_ids_are_the_name_and_a_random_suffix() -> None:
+    first_id, second_id = (new_task_id({"metadata": {"name": "x"}}) for _ in range(2))
+    assert first_id.startswith("x-")
+    assert first_id != second_id
     assert new_task_id({"metadata": {"name": "NOT OK"}}).startswith("task-")
 
 
-# ---- a peer that is frozen: the kernel takes the connection, nobody answers
+# ---- frozen peers: the kernel accepts the connection, but the process never responds
 
 
 @pytest.fixture
 def frozen() -> Iterator[str]:
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        yield f"127.0.0.1:{listening.getsockname()[1]}"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-async def test_a_frozen_peer_is_passed_over(served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_frozen_peer_is_skipped(served: ServedPeers, frozen: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftchaos.client.base.READ_TIMEOUT_SECONDS", 0.1)
     async with insecure_client([frozen, *served.addresses]) as client:
         assert (await client.status()).name == "node-1"
@@ -197,7 +200,7 @@ async def test_a_frozen_peer_does_not_hold_up_its_own_removal(
     async with (
         insecure_client([frozen, *served.addresses], timeout=60.0) as client,
         asyncio.timeout(20),
-    ):  # it may take 30 s
+    ):  # Without skipping the frozen peer, the removal could take 30 s.
         await client.remove_node("node-3")
         assert [node.name for node in await client.nodes()] == ["node-1", "node-2"]
 
@@ -207,10 +210,10 @@ async def test_waiting_at_a_frozen_stream_ends_with_the_task(
 ) -> None:
     monkeypatch.setattr("raftchaos.client.tasks.POLL_INTERVAL_SECONDS", 0.1)
     await served.client.submit(document, task_id="t-1")
-    waiting = asyncio.create_task(served.client.wait("t-1"))
+    wait_task = asyncio.create_task(served.client.wait("t-1"))
     await until(lambda: served.servers[0]._context.stream_slots)
     for event_log in (peer.machine.events for peer in served.peers):
-        event_log._subscribers.clear()  # the streams hear nothing any more
+        event_log._subscribers.clear()  # The streams receive no more events.
     await served.client.cancel("t-1")
     TaskDriver(served.log, "t-1").finish()
-    assert (await asyncio.wait_for(waiting, 10)).status == "cancelled"
+    assert (await asyncio.wait_for(wait_task, 10)).status == "cancelled"

@@ -1,4 +1,4 @@
-"""The console's page: who gets what, and which requests of a browser are refused."""
+"""Tests of how a peer serves the console's page, and of the browser requests that it refuses."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def browser(secured: SecuredPeer) -> AsyncIterator[aiohttp.ClientSession]:
 # ---- the page
 
 
-async def test_everybody_gets_the_page_and_no_site_may_frame_it(browser: aiohttp.ClientSession) -> None:
+async def test_the_page_is_public_and_cannot_be_framed(browser: aiohttp.ClientSession) -> None:
     async with browser.get("/") as response:
         assert response.status == 200
         assert response.content_type == "text/html"
@@ -38,11 +38,11 @@ async def test_everybody_gets_the_page_and_no_site_may_frame_it(browser: aiohttp
         assert response.headers["X-Content-Type-Options"] == "nosniff"
         assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
         assert response.headers["Content-Encoding"] == "gzip"
-        tag = response.headers["ETag"]
+        etag = response.headers["ETag"]
     async with browser.get("/", headers={"Accept-Encoding": "identity"}) as response:
         assert "Content-Encoding" not in response.headers
         assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
-    async with browser.get("/", headers={"If-None-Match": tag}) as response:
+    async with browser.get("/", headers={"If-None-Match": etag}) as response:
         assert response.status == 304
 
 
@@ -57,7 +57,7 @@ async def test_only_files_of_the_page_are_served(browser: aiohttp.ClientSession,
 # ---- signing in
 
 
-async def test_the_page_asks_as_programs_do_and_no_cookie_says_who(
+async def test_the_page_authenticates_with_a_bearer_token_and_not_a_cookie(
     secured: SecuredPeer, browser: aiohttp.ClientSession
 ) -> None:
     async with browser.get(f"{API}/session") as response:
@@ -65,9 +65,9 @@ async def test_the_page_asks_as_programs_do_and_no_cookie_says_who(
     token = secured.token("operator")
     async with browser.get(f"{API}/session", headers=bearer_header(token)) as response:
         assert "Set-Cookie" not in response.headers
-        told = await response.json()
-        assert (told["name"], told["role"], told["node"]) == ("operator", "operator", secured.peer.name)
-        assert told["expiresMs"] > 0
+        session = await response.json()
+        assert (session["name"], session["role"], session["node"]) == ("operator", "operator", secured.peer.name)
+        assert session["expiresMs"] > 0
     async with browser.get(f"{API}/status", headers={"Cookie": f"__Host-raftchaos={token}"}) as response:
         assert response.status == 401
     secured.peer.write(commands.RevokeToken("operator"))
@@ -75,7 +75,7 @@ async def test_the_page_asks_as_programs_do_and_no_cookie_says_who(
         assert response.status == 401
 
 
-async def test_a_page_of_another_site_gets_nothing(secured: SecuredPeer, browser: aiohttp.ClientSession) -> None:
+async def test_a_page_of_another_site_is_refused(secured: SecuredPeer, browser: aiohttp.ClientSession) -> None:
     admin = bearer_header(secured.token("admin"))
     for origin in ("https://evil.example", "null", "https://127.0.0.1:1"):
         for method, path in (("POST", "/halt"), ("GET", "/status"), ("GET", "/session")):

@@ -1,4 +1,4 @@
-"""The feed: every reader gets every event once, in order, or is told where some are missing."""
+"""Tests of the event feed: each reader gets every event once and in order, or a marker of the gap."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ def event(index: int, number: int = 0) -> Event:
 
 
 async def take(feed: EventFeed, after: EventId | None, count: int) -> list[Event | EventGap]:
-    found: list[Event | EventGap] = []
+    events: list[Event | EventGap] = []
     async with asyncio.timeout(5), aclosing(feed.stream(after)) as stream:
-        async for one in stream:
-            found.append(one)
-            if len(found) == count:
+        async for event_or_gap in stream:
+            events.append(event_or_gap)
+            if len(events) == count:
                 break
-    return found
+    return events
 
 
 @pytest.fixture
@@ -38,31 +38,31 @@ async def feed(log: EventLog) -> EventFeed:
     return EventFeed(log)
 
 
-async def test_a_reader_goes_on_after_its_place(log: EventLog, feed: EventFeed) -> None:
+async def test_a_reader_resumes_after_its_event_id(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1), event(2, 0), event(2, 1), event(3)])
     assert await take(feed, EventId(2, 0), 2) == [event(2, 1), event(3)]
     assert await take(feed, EventId.parse("2"), 1) == [event(3)]
 
 
-async def test_without_a_place_it_begins_now(log: EventLog, feed: EventFeed) -> None:
+async def test_a_stream_without_an_event_id_starts_at_the_present(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1)])
     async with aclosing(feed.stream(None)) as stream:
-        following = asyncio.ensure_future(anext(stream))
+        next_event = asyncio.ensure_future(anext(stream))
         await asyncio.sleep(0)
         log.add([event(2)])
-        assert await asyncio.wait_for(following, 5) == event(2)
+        assert await asyncio.wait_for(next_event, 5) == event(2)
 
 
-async def test_a_place_ahead_of_this_peer_waits_for_it(log: EventLog, feed: EventFeed) -> None:
+async def test_an_event_id_ahead_of_this_peer_is_waited_for(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1)])
     async with aclosing(feed.stream(EventId(2, LAST_EVENT_NUMBER))) as stream:
-        following = asyncio.ensure_future(anext(stream))
+        next_event = asyncio.ensure_future(anext(stream))
         await asyncio.sleep(0)
         log.add([event(2)])
         await asyncio.sleep(0)
-        assert not following.done()
+        assert not next_event.done()
         log.add([event(3)])
-        assert await asyncio.wait_for(following, 5) == event(3)
+        assert await asyncio.wait_for(next_event, 5) == event(3)
 
 
 async def test_a_slow_reader_gets_a_gap(log: EventLog, feed: EventFeed) -> None:
@@ -80,13 +80,13 @@ async def test_a_reader_that_was_interrupted_by_new_events_misses_none(log: Even
         assert await anext(stream) == event(1)
         log.add([event(3)])
         assert [await anext(stream), await anext(stream)] == [event(2), event(3)]
-        following = asyncio.ensure_future(anext(stream))
+        next_event = asyncio.ensure_future(anext(stream))
         await asyncio.sleep(0)
         log.add([event(4)])
-        assert await asyncio.wait_for(following, 5) == event(4)
+        assert await asyncio.wait_for(next_event, 5) == event(4)
 
 
-async def test_a_snapshot_is_a_gap_for_those_who_are_behind_it(log: EventLog, feed: EventFeed) -> None:
+async def test_a_snapshot_is_a_gap_for_readers_behind_it(log: EventLog, feed: EventFeed) -> None:
     log.add([event(1)])
     log.reset(50)
     log.add([event(51)])
@@ -96,15 +96,15 @@ async def test_a_snapshot_is_a_gap_for_those_who_are_behind_it(log: EventLog, fe
 
 async def test_closing_ends_every_stream(log: EventLog, feed: EventFeed) -> None:
     streams = [feed.stream(None) for _ in range(3)]
-    waiting = [asyncio.ensure_future(anext(stream)) for stream in streams]
+    pending_reads = [asyncio.ensure_future(anext(stream)) for stream in streams]
     await asyncio.sleep(0)
     feed.close()
-    ended = await asyncio.wait_for(asyncio.gather(*waiting, return_exceptions=True), 5)
-    assert all(isinstance(one, StopAsyncIteration) for one in ended)
+    outcomes = await asyncio.wait_for(asyncio.gather(*pending_reads, return_exceptions=True), 5)
+    assert all(isinstance(outcome, StopAsyncIteration) for outcome in outcomes)
 
 
 @pytest.mark.parametrize("text", ["", "-", "1-", "-1", "a", "1-b", "1-2-3", "²", "9" * 30, "1 2"])
-def test_what_is_no_event_id_is_refused(text: str) -> None:
+def test_an_invalid_event_id_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
         EventId.parse(text)
 

@@ -1,4 +1,4 @@
-"""openapi.json describes what is really answered."""
+"""Tests that openapi.json describes the actual responses."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
-JOINER = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
+JOIN_REQUEST = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}
 
 
-def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]:
-    """For each route that answers JSON what its parameter is and its body, in an order in which all succeed."""
+def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]:
+    """Return the path parameter and the body for each JSON route, in an order in which all requests succeed."""
     request = {"name": "ci", "role": "viewer"}
     name = document["metadata"]["name"]
     return {
@@ -42,7 +42,7 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
         ("DELETE", "/tokens/{id}"): ("ci", None),
         ("POST", "/authority/rotate"): ("", None),
         ("GET", "/authority"): ("", None),
-        ("POST", "/join"): ("", JOINER),
+        ("POST", "/join"): ("", JOIN_REQUEST),
         ("POST", "/documents/check"): ("", {"text": json.dumps(document)}),
         ("POST", "/tasks/preview"): ("", {"document": document}),
         ("POST", "/tasks"): ("", {"document": document, "id": "new"}),
@@ -90,47 +90,47 @@ def requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[str, Any]]
     }
 
 
-async def test_every_answer_is_as_it_is_described(
+async def test_every_response_matches_its_schema(
     served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, object], tmp_path: Path
 ) -> None:
     async with http.get(f"{PREFIX}/openapi.json") as response:
-        described = await response.json()
-    for schema in described["components"]["schemas"].values():
+        openapi = await response.json()
+    for schema in openapi["components"]["schemas"].values():
         if "properties" in schema:
-            schema.setdefault("additionalProperties", False)  # what is not described is a mistake, too
-    await _happened(served, document)
-    served.peers[0].analyst = _analyst(tmp_path)
-    asked = requests(document)
-    for (method, path), (parameter, body) in asked.items():
-        whole = path if path in ("/healthz", "/readyz") else PREFIX + path
-        url = re.sub(r"{\w+}", parameter, whole) + (parameter if parameter[:1] == "?" else "")
-        content = described["paths"][whole][method.lower()]["responses"]["2XX"]["content"]
-        schema = {**content["application/json"]["schema"], "components": described["components"]}
+            schema.setdefault("additionalProperties", False)  # An undocumented field is a mistake too.
+    await _populate_cluster(served, document)
+    served.peers[0].analyst = _analyst_with_history(tmp_path)
+    requests = example_requests(document)
+    for (method, path), (parameter, body) in requests.items():
+        full_path = path if path in ("/healthz", "/readyz") else PREFIX + path
+        url = re.sub(r"{\w+}", parameter, full_path) + (parameter if parameter[:1] == "?" else "")
+        content = openapi["paths"][full_path][method.lower()]["responses"]["2XX"]["content"]
+        schema = {**content["application/json"]["schema"], "components": openapi["components"]}
         async with http.request(method, url, json=body) as response:
-            told = await response.json(content_type=None)
-            assert response.status < 300, (method, path, told)
-        jsonschema.Draft202012Validator(schema).validate(told)
-    every = {
+            response_body = await response.json(content_type=None)
+            assert response.status < 300, (method, path, response_body)
+        jsonschema.Draft202012Validator(schema).validate(response_body)
+    json_routes = {
         (route.method, route.path.removeprefix(PREFIX)) for route in ROUTES if route.media_type == "application/json"
     }
-    assert asked.keys() == every
+    assert requests.keys() == json_routes
 
 
-def _analyst(folder: Path) -> FakeAnalyst:
-    """One that has recorded an hour, in which everything failed for a while."""
+def _analyst_with_history(folder: Path) -> FakeAnalyst:
+    """Return an analyst that has recorded one hour of requests, all of which failed for five minutes."""
     analyst = FakeAnalyst(folder, "node-1", SystemClock())
     generator = np.random.default_rng(1)
     now = time.time()
-    at = np.sort(generator.uniform(now - 3600, now, 6000))
-    failed = (generator.random(len(at)) < 0.05) | ((now - 600 < at) & (at < now - 300))
-    latency = generator.lognormal(4, 0.2, len(at))
-    analyst.desk._analytics.record_events(at, "request", endpoint="/cart", latency_ms=latency, error=failed)
+    timestamps = np.sort(generator.uniform(now - 3600, now, 6000))
+    failed = (generator.random(len(timestamps)) < 0.05) | ((now - 600 < timestamps) & (timestamps < now - 300))
+    latency = generator.lognormal(4, 0.2, len(timestamps))
+    analyst.desk._analytics.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)
     analyst.desk._engine.generate_insights()
     return analyst
 
 
-async def _happened(served: ServedPeers, document: dict[str, object]) -> None:
-    """Something to tell: a task that has ended, one that runs, faults that are on."""
+async def _populate_cluster(served: ServedPeers, document: dict[str, object]) -> None:
+    """Give the routes something to report: an ended task, a running task and active faults."""
     for task in ("ended", "running"):
         await served.client.submit(document, task_id=task)
         driver = TaskDriver(served.log, task)
@@ -139,8 +139,8 @@ async def _happened(served: ServedPeers, document: dict[str, object]) -> None:
         if task == "ended":
             driver.end("node-1")
             driver.finish()
-    careful = replace(served.peers[0].state.tasks["running"].orchestration, require_approval=True)
-    served.log.append(commands.SubmitTask("careful", careful))
+    needs_approval = replace(served.peers[0].state.tasks["running"].orchestration, require_approval=True)
+    served.log.append(commands.SubmitTask("careful", needs_approval))
     served.log.append(commands.TrustAuthority("a" * 64, "pem"))
     served.peers[0].seen = [
         ObservedFault(f"{TOXIPROXY_RUN_PREFIX}x", "latency", "proxy:a", True, ObservedFault.DORMANT, {"touched": 3}),

@@ -1,4 +1,4 @@
-"""`POST /tasks/{id}/rerun`."""
+"""Tests of `POST /tasks/{id}/rerun`."""
 
 from __future__ import annotations
 
@@ -13,42 +13,44 @@ from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 PROBE = {"name": "cart", "type": "http", "parameters": {"url": "http://shop/cart"}}
 
 
-async def _ended(served: ServedPeers, document: dict[str, Any], **probe: Any) -> None:
-    """A task `old` that has ended, of which the first node has a record."""
-    steady = {**PROBE, "parameters": {**PROBE["parameters"], **probe}}  # type: ignore[dict-item]
-    await served.client.submit({**document, "spec": {**document["spec"], "steadyState": [steady]}}, task_id="old")
+async def _run_to_end(served: ServedPeers, document: dict[str, Any], **probe: Any) -> None:
+    """Run the task `old` to its end, and give every peer the first node's record of it."""
+    steady_state_probe = {**PROBE, "parameters": {**PROBE["parameters"], **probe}}  # type: ignore[dict-item]
+    await served.client.submit(
+        {**document, "spec": {**document["spec"], "steadyState": [steady_state_probe]}}, task_id="old"
+    )
     driver = TaskDriver(served.log, "old")
     driver.plan("node-1")
     driver.start("node-1")
     driver.end("node-1")
     driver.finish()
-    before = served.peers[0].machine.previous_state
-    asked = TaskWithRuns(before.tasks["old"], tuple(before.runs_of("old")))
+    previous_state = served.peers[0].machine.previous_state
+    task_with_runs = TaskWithRuns(previous_state.tasks["old"], tuple(previous_state.runs_of("old")))
     for peer in served.peers:
-        peer.kept["old"] = build_record("node-1", "0.1.0", asked, served.log.now_ms, (), ())
+        peer.kept["old"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), ())
 
 
-async def test_a_task_that_has_ended_is_done_again(served: ServedPeers, document: dict[str, Any]) -> None:
-    await _ended(served, document)
-    again = await served.client.rerun("old", task_id="again")
-    other = await served.client.rerun("old", new_seed=True, task_id="other")
+async def test_an_ended_task_can_be_rerun(served: ServedPeers, document: dict[str, Any]) -> None:
+    await _run_to_end(served, document)
+    same_seed = await served.client.rerun("old", task_id="again")
+    new_seed = await served.client.rerun("old", new_seed=True, task_id="other")
     tasks = served.peers[0].state.tasks
-    kept = served.peers[0].kept["old"].task_with_runs
-    assert kept is not None
-    assert tasks[again.id].orchestration == kept.task.orchestration
-    assert tasks[other.id].orchestration.seed != kept.task.orchestration.seed
+    original = served.peers[0].kept["old"].task_with_runs
+    assert original is not None
+    assert tasks[same_seed.id].orchestration == original.task.orchestration
+    assert tasks[new_seed.id].orchestration.seed != original.task.orchestration.seed
 
 
-async def test_secrets_are_not_made_up(served: ServedPeers, document: dict[str, Any]) -> None:
-    await _ended(served, document, headers={"Authorization": "Bearer x"})
+async def test_a_task_with_redacted_secrets_cannot_be_rerun(served: ServedPeers, document: dict[str, Any]) -> None:
+    await _run_to_end(served, document, headers={"Authorization": "Bearer x"})
     with pytest.raises(Refused, match="had secrets"):
         await served.client.rerun("old")
 
 
-async def test_what_nobody_knows_is_not_done(served: ServedPeers, document: dict[str, Any]) -> None:
+async def test_an_unknown_or_unrecorded_task_cannot_be_rerun(served: ServedPeers, document: dict[str, Any]) -> None:
     with pytest.raises(NotFound):
         await served.client.rerun("old")
-    await _ended(served, document)
+    await _run_to_end(served, document)
     for peer in served.peers:
         peer.kept.clear()
     with pytest.raises(Refused, match="no node has the experiment"):

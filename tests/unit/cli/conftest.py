@@ -1,4 +1,4 @@
-"""What the tests of the command line share: a way to run it in this process."""
+"""Fixtures that run the command line in the test's process."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ __all__ = ["served"]  # a fixture
 
 @pytest.fixture
 def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., CliResult]:
-    """Runs the command line as the entry point does, errors and exit codes included."""
+    """Run the command line as the entry point does, including its errors and exit codes."""
 
-    def run(*words: str) -> CliResult:
+    def run(*arguments: str) -> CliResult:
         try:
-            code = main(words)
-        except SystemExit as ended:
-            code = int(ended.code or 0)
+            code = main(arguments)
+        except SystemExit as system_exit:
+            code = int(system_exit.code or 0)
         out, err = capsys.readouterr()
         assert "Traceback" not in out + err
         return CliResult(code, out, err)
@@ -35,12 +35,13 @@ def raftchaos(capsys: pytest.CaptureFixture[str]) -> Callable[..., CliResult]:
 
 @pytest.fixture
 async def ask(served: ServedPeers, capsys: pytest.CaptureFixture[str]) -> AsyncCliRunner:
-    """Runs the command line against the served peers, beside the loop that serves them."""
-    for name in served.log.nodes:  # `run` waits for seconds to see whether a proxy gets its first client
+    """Run the command line against the served peers, in a thread so that the event loop can serve them."""
+    # Otherwise `run` waits for seconds to see whether a proxy gets its first client.
+    for name in served.log.nodes:
         served.log.append(UpdateProxies(name, 1, ["payments"], recently_used_proxies=["payments"]))
 
-    async def run(*words: str) -> CliResult:
-        code = await asyncio.to_thread(main, [*words, "--insecure", "--peer", ",".join(served.addresses)])
+    async def run(*arguments: str) -> CliResult:
+        code = await asyncio.to_thread(main, [*arguments, "--insecure", "--peer", ",".join(served.addresses)])
         out, err = capsys.readouterr()
         assert "Traceback" not in out + err
         return CliResult(code, out, err)

@@ -1,4 +1,4 @@
-"""`raftchaos analytics detect` and `decompose` on files good and bad, and times as people write them."""
+"""Tests of `raftchaos analytics detect` and `decompose` on valid and invalid files, and of timestamp parsing."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ import pytest
 
 from raftchaos.cli.timeparse import parse_timestamp
 
-HEAD = "timestamp,value\n"
+HEADER = "timestamp,value\n"
 
 
-def written(file: Path, rows: int) -> str:
-    """A file of readings five minutes apart with one great spike."""
+def write_series(file: Path, rows: int) -> str:
+    """Write a CSV file of values five minutes apart with one large spike, and return its text."""
     values = np.random.default_rng(1).normal(100, 3, rows)
     values[-20] = 300
-    text = HEAD + "".join(f"{1_700_000_000 + 300 * row},{value:.3f}\n" for row, value in enumerate(values))
+    text = HEADER + "".join(f"{1_700_000_000 + 300 * row},{value:.3f}\n" for row, value in enumerate(values))
     file.write_text(text)
     return text
 
 
-def test_a_row_for_each_row_with_its_score(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_detect_writes_a_score_for_each_row(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     out = tmp_path / "scores.csv"
-    text = written(file, 400)
-    done = raftchaos("analytics", "detect", str(file), "--out", str(out))
-    assert (done.code, done.out, "400 rows" in done.err) == (0, "", True), done.err
+    text = write_series(file, 400)
+    result = raftchaos("analytics", "detect", str(file), "--out", str(out))
+    assert (result.code, result.out, "400 rows" in result.err) == (0, "", True), result.err
     lines = out.read_text().splitlines()
     assert lines[0] == "timestamp,value,anomaly_score"
     assert [line.rsplit(",", 1)[0] for line in lines[1:]] == text.splitlines()[1:]
@@ -40,31 +40,31 @@ def test_a_row_for_each_row_with_its_score(raftchaos, tmp_path: Path) -> None:  
     assert sorted(path.name for path in tmp_path.iterdir()) == ["data.csv", "scores.csv"]
 
 
-def test_the_beginning_of_a_file_has_the_beginning_of_its_scores(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_scores_do_not_depend_on_later_rows(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
-    text = written(file, 300)
-    whole = raftchaos("analytics", "detect", str(file)).out
+    text = write_series(file, 300)
+    full_output = raftchaos("analytics", "detect", str(file)).out
     file.write_text("".join(text.splitlines(keepends=True)[:151]))
-    assert whole.startswith(raftchaos("analytics", "detect", str(file)).out)
+    assert full_output.startswith(raftchaos("analytics", "detect", str(file)).out)
 
 
 def test_missing_values_and_quoted_times_on_standard_input(raftchaos, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     rows = ["1,2", "2,", "3,nan", '"2026-01-31 10:00:00,250",5']
-    text = "\ufeff" + HEAD + "\r\n".join(rows)
+    text = "\ufeff" + HEADER + "\r\n".join(rows)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
-    done = raftchaos("analytics", "detect", "-")
-    assert done.out.splitlines() == ["timestamp,value,anomaly_score", *(f"{row},0.000000" for row in rows)]
+    result = raftchaos("analytics", "detect", "-")
+    assert result.out.splitlines() == ["timestamp,value,anomaly_score", *(f"{row},0.000000" for row in rows)]
 
 
 @pytest.mark.parametrize(
     ("text", "line"),
-    [("1,2\n2,3\n", 1), ("time,a,b\n", 1), (HEAD + "a,1\n", 2), (HEAD + "1,2\n2\n", 3), (HEAD + "7" * 70_000, 2)],
+    [("1,2\n2,3\n", 1), ("time,a,b\n", 1), (HEADER + "a,1\n", 2), (HEADER + "1,2\n2\n", 3), (HEADER + "7" * 70_000, 2)],
 )
 def test_bad_files_are_refused_and_leave_nothing(raftchaos, tmp_path: Path, text: str, line: int) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     file.write_text(text)
-    done = raftchaos("analytics", "detect", str(file), "--out", str(tmp_path / "scores.csv"))
-    assert (done.code, f"{file}:{line}: found" in done.err) == (2, True), done.err
+    result = raftchaos("analytics", "detect", str(file), "--out", str(tmp_path / "scores.csv"))
+    assert (result.code, f"{file}:{line}: found" in result.err) == (2, True), result.err
     assert [path.name for path in tmp_path.iterdir()] == ["data.csv"]
 
 
@@ -79,10 +79,10 @@ def test_a_header_may_be_quoted_and_a_wrong_one_is_shown_as_text(raftchaos, tmp_
 def test_files_that_cannot_be_read_or_written(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     assert "cannot read" in raftchaos("analytics", "detect", str(file)).err
-    written(file, 120)
+    write_series(file, 120)
     for out in (tmp_path / "missing" / "scores.csv", tmp_path):
-        done = raftchaos("analytics", "detect", str(file), "--out", str(out))
-        assert (done.code, f"cannot write {out}" in done.err) == (2, True)
+        result = raftchaos("analytics", "detect", str(file), "--out", str(out))
+        assert (result.code, f"cannot write {out}" in result.err) == (2, True)
 
 
 @pytest.mark.parametrize(
@@ -95,12 +95,12 @@ def test_files_that_cannot_be_read_or_written(raftchaos, tmp_path: Path) -> None
         ("1769853600250", 1769853600.25),
     ],
 )
-def test_times(text: str, seconds: float) -> None:
+def test_timestamps_are_parsed(text: str, seconds: float) -> None:
     assert parse_timestamp(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["yesterday", "nan", "1e300", ""])
-def test_what_is_no_time(text: str) -> None:
+def test_invalid_timestamps_are_refused(text: str) -> None:
     with pytest.raises(ValueError):
         parse_timestamp(text)
 
@@ -109,22 +109,22 @@ def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:
     file = tmp_path / "requests.csv"
     out = tmp_path / "components.csv"
     values = 100 + 20 * np.sin(2 * np.pi * np.arange(96) / 24) + np.random.default_rng(1).normal(size=96)
-    file.write_text(HEAD + "".join(f"{1_700_000_000 + 3600 * row},{value}\n" for row, value in enumerate(values)))
+    file.write_text(HEADER + "".join(f"{1_700_000_000 + 3600 * row},{value}\n" for row, value in enumerate(values)))
 
-    shown = raftchaos("analytics", "decompose", str(file), "--out", str(out))
-    assert shown.code == 0, shown.err
-    assert "The season of 1d ranges from" in shown.out
+    text_result = raftchaos("analytics", "decompose", str(file), "--out", str(out))
+    assert text_result.code == 0, text_result.err
+    assert "The season of 1d ranges from" in text_result.out
     assert out.read_text().startswith("timestamp,observed,trend,season_1d,remainder\n1700000000,")
     columns = np.loadtxt(out, delimiter=",", skiprows=1)
     assert columns[:, 2:].sum(axis=1) == pytest.approx(values)
 
-    data = raftchaos("analytics", "decompose", str(file), "--step", "2h", "--period", "12h", "-o", "json")
-    result = json.loads(data.out)["decomposition"]
-    assert len(result["trend"]) == 48
-    assert [season["periodSeconds"] for season in result["seasons"]] == [43_200]
+    json_result = raftchaos("analytics", "decompose", str(file), "--step", "2h", "--period", "12h", "-o", "json")
+    decomposition = json.loads(json_result.out)["decomposition"]
+    assert len(decomposition["trend"]) == 48
+    assert [season["periodSeconds"] for season in decomposition["seasons"]] == [43_200]
 
     refused = raftchaos("analytics", "decompose", str(file), "--period", "7d")
     assert refused.code == 2
     assert "it has 96 readings, and at least 337 are needed" in refused.err
-    file.write_text(HEAD)
+    file.write_text(HEADER)
     assert "it has 0 readings, and at least 10 are needed" in raftchaos("analytics", "decompose", str(file)).err

@@ -1,4 +1,4 @@
-"""What a peer is told: flags, the config file, and what is refused."""
+"""Tests of a peer's settings: flags, the config file, and invalid values."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ proxies:
 """
 
 
-def written(tmp_path: Path, text: str) -> Path:
+def write_config(tmp_path: Path, text: str) -> Path:
     file = tmp_path / "peer.yaml"
     file.write_text(text)
     return file
 
 
-def test_without_words_everything_has_a_default() -> None:
+def test_every_setting_has_a_default() -> None:
     settings = peer_settings({})
     assert settings.name == default_name()
     assert is_name(settings.name)
@@ -42,7 +42,7 @@ def test_without_words_everything_has_a_default() -> None:
 
 
 def test_a_flag_wins_over_the_file_and_the_file_over_the_default(tmp_path: Path) -> None:
-    config = read_config(written(tmp_path, CONFIG))
+    config = read_config(write_config(tmp_path, CONFIG))
     settings = peer_settings({"name": None, "listen": "127.0.0.1:7999", "label": ()}, config)
     assert settings.name == "node-7"
     assert settings.listen == "127.0.0.1:7999"
@@ -51,7 +51,7 @@ def test_a_flag_wins_over_the_file_and_the_file_over_the_default(tmp_path: Path)
     assert settings.proxies == (("payments", "127.0.0.1:9101", "127.0.0.1:9001", "", "", "", "", "", ""),)
 
 
-def test_labels_as_words() -> None:
+def test_labels_are_parsed_and_validated() -> None:
     assert peer_settings({"label": ("zone=eu-1", "rack=7")}).label == {"zone": "eu-1", "rack": "7"}
     with pytest.raises(UsageError, match="KEY=VALUE"):
         peer_settings({"label": ("zone",)})
@@ -62,7 +62,7 @@ def test_labels_as_words() -> None:
 
 
 def test_every_problem_of_a_config_file_at_once(tmp_path: Path) -> None:
-    file = written(
+    file = write_config(
         tmp_path,
         "nmae: a\nlisten: 7\ninsecure: maybe\nproxies:\n  - {name: A b, listen: here, upstream: '127.0.0.1:1'}\n"
         "  - {name: pay, listen: '127.0.0.1:2'}\n",
@@ -70,7 +70,7 @@ def test_every_problem_of_a_config_file_at_once(tmp_path: Path) -> None:
     with pytest.raises(InvalidDocument) as error:
         read_config(file)
     problems = error.value.details["problems"]
-    assert [(p["line"], p["path"]) for p in problems] == [
+    assert [(problem["line"], problem["path"]) for problem in problems] == [
         (1, "nmae"),
         (2, "listen"),
         (3, "insecure"),
@@ -83,13 +83,13 @@ def test_every_problem_of_a_config_file_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["- a\n", "just text\n", "a: [\n", "a: 1\na: 2\n"])
-def test_a_config_that_is_none(tmp_path: Path, text: str) -> None:
+def test_a_malformed_config_is_refused(tmp_path: Path, text: str) -> None:
     with pytest.raises(InvalidDocument):
-        read_config(written(tmp_path, text))
+        read_config(write_config(tmp_path, text))
 
 
-def test_an_empty_config_says_nothing(tmp_path: Path) -> None:
-    assert read_config(written(tmp_path, "# nothing yet\n")) == {}
+def test_an_empty_config_has_no_settings(tmp_path: Path) -> None:
+    assert read_config(write_config(tmp_path, "# nothing yet\n")) == {}
 
 
 def test_a_config_that_is_missing(tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_a_peer_may_listen_where_others_reach_it(flag: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "word"),
+    ("flags", "message"),
     [
         ({"tls-cert": "a"}, "must be given together"),
         ({"tls-cert": "a", "tls-key": "b", "tls-ca": "c", "insecure": True}, "--insecure"),
@@ -111,19 +111,19 @@ def test_a_peer_may_listen_where_others_reach_it(flag: str) -> None:
         ({"metrics-allow": ["here"]}, "--metrics-allow"),
     ],
 )
-def test_settings_of_identity_that_make_no_sense(flags: dict[str, object], word: str) -> None:
-    with pytest.raises(UsageError, match=word):
+def test_invalid_identity_settings_are_refused(flags: dict[str, object], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         peer_settings(flags)
 
 
-def test_an_address_that_stands_for_all_needs_one_to_advertise() -> None:
+def test_a_wildcard_address_needs_one_to_advertise() -> None:
     with pytest.raises(UsageError, match="every address") as error:
         peer_settings({"listen": "0.0.0.0:7400", "insecure": True})
     assert "--advertise" in error.value.hint
 
 
 @pytest.mark.parametrize(
-    ("flags", "words"),
+    ("flags", "message"),
     [
         ({"name": "Node 1"}, "--name"),
         ({"join": "here"}, "--join"),
@@ -133,26 +133,26 @@ def test_an_address_that_stands_for_all_needs_one_to_advertise() -> None:
         ({"listen": "127.0.0.1:7481"}, "different ports"),
     ],
 )
-def test_wrong_words(flags: dict[str, object], words: str) -> None:
-    with pytest.raises(UsageError, match=words):
+def test_invalid_flags_are_refused(flags: dict[str, object], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         peer_settings(flags)
 
 
-def test_an_observer_is_told_by_flag_or_file(tmp_path: Path) -> None:
+def test_observer_is_set_by_flag_or_file(tmp_path: Path) -> None:
     assert not peer_settings({"observer": None}).observer
     assert peer_settings({"observer": True}).observer
-    assert peer_settings({}, read_config(written(tmp_path, "observer: true\n"))).observer
+    assert peer_settings({}, read_config(write_config(tmp_path, "observer: true\n"))).observer
     with pytest.raises(InvalidDocument, match="true or false"):
-        read_config(written(tmp_path, "observer: perhaps\n"))
+        read_config(write_config(tmp_path, "observer: perhaps\n"))
 
 
-def test_probes_reach_link_local_addresses_only_if_the_operator_says_so(tmp_path: Path) -> None:
+def test_link_local_probes_are_opt_in(tmp_path: Path) -> None:
     assert not peer_settings({}).probe_link_local
     assert peer_settings({"probe-link-local": True}).probe_link_local
-    assert peer_settings({}, read_config(written(tmp_path, "probe-link-local: true\n"))).probe_link_local
+    assert peer_settings({}, read_config(write_config(tmp_path, "probe-link-local: true\n"))).probe_link_local
 
 
-def test_toxiproxy_s_clients_are_answered_on_loopback_only_unless_the_peer_is_insecure(tmp_path: Path) -> None:
+def test_the_toxiproxy_api_listens_only_on_loopback_unless_the_peer_is_insecure(tmp_path: Path) -> None:
     assert peer_settings({}).toxiproxy_listen is None
     for address in ("127.0.0.1:8474", "localhost:8474", "[::1]:8474", "127.9.9.9:8474"):
         assert peer_settings({"toxiproxy-listen": address}).toxiproxy_listen == address
@@ -165,10 +165,10 @@ def test_toxiproxy_s_clients_are_answered_on_loopback_only_unless_the_peer_is_in
             peer_settings({"toxiproxy-listen": address})
     with pytest.raises(UsageError, match=r"different ports|a separate port"):
         peer_settings({"toxiproxy-listen": DEFAULT_API})
-    config = read_config(written(tmp_path, "toxiproxy-listen: 127.0.0.1:8474\n"))
+    config = read_config(write_config(tmp_path, "toxiproxy-listen: 127.0.0.1:8474\n"))
     assert peer_settings({}, config).toxiproxy_listen == "127.0.0.1:8474"
     with pytest.raises(InvalidDocument):
-        read_config(written(tmp_path, "toxiproxy-listen: 8474\n"))
+        read_config(write_config(tmp_path, "toxiproxy-listen: 8474\n"))
 
 
 NOTIFIERS = """\
@@ -179,8 +179,8 @@ notifiers:
 
 
 def test_notifiers_of_the_config_file(tmp_path: Path) -> None:
-    settings = peer_settings({}, read_config(written(tmp_path, NOTIFIERS)))
-    assert [(one.name, one.type, one.url, one.file) for one in settings.notifiers] == [
+    settings = peer_settings({}, read_config(write_config(tmp_path, NOTIFIERS)))
+    assert [(notifier.name, notifier.type, notifier.url, notifier.file) for notifier in settings.notifiers] == [
         ("pager", "webhook", "https://example.com/hook", "/etc/pager.key"),
         ("chat", "slack", "", "/etc/chat.url"),
     ]
@@ -188,7 +188,7 @@ def test_notifiers_of_the_config_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("{name: a, type: webhook, url: 'https://a.b/c'}", "secret-file"),
         ("{name: a, type: webhook, url: 'http://a.b/SECRET', secret-file: /x}", "expected an https:// URL"),
@@ -199,15 +199,15 @@ def test_notifiers_of_the_config_file(tmp_path: Path) -> None:
         ("text", "expected a notifier of the type"),
     ],
 )
-def test_notifiers_that_are_wrong_are_told_without_what_may_be_secret(tmp_path: Path, line: str, said: str) -> None:
+def test_invalid_notifiers_are_reported_without_their_secrets(tmp_path: Path, line: str, expected: str) -> None:
     with pytest.raises(InvalidDocument) as caught:
-        read_config(written(tmp_path, f"notifiers:\n  - {line}\n"))
-    told = str(caught.value.details) + caught.value.message
-    assert said in told
-    assert "SECRET" not in told
+        read_config(write_config(tmp_path, f"notifiers:\n  - {line}\n"))
+    error_text = str(caught.value.details) + caught.value.message
+    assert expected in error_text
+    assert "SECRET" not in error_text
 
 
-def test_each_notifier_has_a_name_of_its_own(tmp_path: Path) -> None:
-    twice = NOTIFIERS.replace("chat, type", "pager, type")
+def test_notifier_names_must_be_unique(tmp_path: Path) -> None:
+    duplicate_names = NOTIFIERS.replace("chat, type", "pager, type")
     with pytest.raises(InvalidDocument, match="pager again"):
-        read_config(written(tmp_path, twice))
+        read_config(write_config(tmp_path, duplicate_names))

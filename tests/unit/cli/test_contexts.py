@@ -1,4 +1,4 @@
-"""Which cluster a command means: by a login, or by the peer of this user that runs here."""
+"""Tests of how a command chooses its cluster: from a login, or from the user's local peer."""
 
 from __future__ import annotations
 
@@ -15,60 +15,62 @@ from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.errors import Unreachable
 from raftchaos.identity import unix_socket
 
-HERE = DEFAULT_API
-THERE = "node-1.example:7480"
+LOCAL_ADDRESS = DEFAULT_API
+REMOTE_ADDRESS = "node-1.example:7480"
 
 
 @pytest.fixture(autouse=True)
 def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
-    """Somebody listens at the socket of the default address."""
+    """Listen on the Unix socket of the default address, as a local peer does."""
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: [tmp_path / "run"])
-    with socket.socket(socket.AF_UNIX) as listening:
-        listening.bind(str(unix_socket.server_socket_path(HERE)))
-        listening.listen()
-        yield listening
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(unix_socket.server_socket_path(LOCAL_ADDRESS)))
+        listener.listen()
+        yield listener
 
 
-def test_the_peer_here_goes_before_a_login_elsewhere(own_peer: socket.socket) -> None:
-    write_context("default", Login([THERE], "rct_token", "its CA"))
-    assert credentials_for(HERE) == ([HERE], None)
+def test_the_local_peer_takes_precedence_over_a_remote_login(own_peer: socket.socket) -> None:
+    write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
+    assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None)
     own_peer.close()
-    unix_socket.remove_stale_socket(HERE)
-    peers, credentials = credentials_for(HERE)
-    assert peers == [THERE]
+    unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+    peers, credentials = credentials_for(LOCAL_ADDRESS)
+    assert peers == [REMOTE_ADDRESS]
     assert credentials is not None
-    assert credentials_for(HERE, allow_fallback=False) == ([HERE], None), "who names a peer means that one"
+    assert credentials_for(LOCAL_ADDRESS, allow_fallback=False) == ([LOCAL_ADDRESS], None), (
+        "an explicitly named peer has no fallback"
+    )
 
 
-def test_no_other_cluster_says_where_a_program_finds_its_services(own_peer: socket.socket) -> None:
-    write_context("default", Login([THERE], "rct_token", "its CA"))
+def test_exec_does_not_fall_back_to_another_cluster(own_peer: socket.socket) -> None:
+    write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
     own_peer.close()
-    unix_socket.remove_stale_socket(HERE)
-    with pytest.raises(Unreachable, match=HERE):
-        exec_command.main(["--peer", HERE, "true"], standalone_mode=False)
+    unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+    with pytest.raises(Unreachable, match=LOCAL_ADDRESS):
+        exec_command.main(["--peer", LOCAL_ADDRESS, "true"], standalone_mode=False)
 
 
-def test_what_is_meant_for_a_killed_peer_goes_to_no_other_cluster(own_peer: socket.socket) -> None:
-    write_context("default", Login([THERE], "rct_token", "its CA"))
+def test_a_killed_local_peer_does_not_cause_a_fallback_to_another_cluster(own_peer: socket.socket) -> None:
+    write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
     own_peer.close()
-    with pytest.raises(Unreachable, match="was killed") as told:
-        credentials_for(HERE)
-    assert f"--peer {THERE}" in (told.value.hint or "")
+    with pytest.raises(Unreachable, match="was killed") as caught:
+        credentials_for(LOCAL_ADDRESS)
+    assert f"--peer {REMOTE_ADDRESS}" in (caught.value.hint or "")
 
 
 def test_every_command_says_that_the_peer_was_killed(own_peer: socket.socket) -> None:
     own_peer.close()
     with pytest.raises(Unreachable, match="your peer was killed; start it again"):
-        call_peer(HERE, lambda client: client.status())
+        call_peer(LOCAL_ADDRESS, lambda client: client.status())
 
 
-@pytest.mark.parametrize("other", [True, False])
-def test_a_login_says_which_cluster_is_meant_at_its_address(*, other: bool) -> None:
-    """Another cluster may have the address by now: its CA is another one, so nothing is said to it."""
-    write_context("default", Login([HERE], "rct_token", "its CA"))
-    peers, credentials = credentials_for(HERE, allow_fallback=other)
-    assert peers == [HERE]
+@pytest.mark.parametrize("allow_fallback", [True, False])
+def test_a_login_pins_the_cluster_at_its_address(*, allow_fallback: bool) -> None:
+    """Another cluster may have taken over the address. It has a different CA, so nothing is sent to it."""
+    write_context("default", Login([LOCAL_ADDRESS], "rct_token", "its CA"))
+    peers, credentials = credentials_for(LOCAL_ADDRESS, allow_fallback=allow_fallback)
+    assert peers == [LOCAL_ADDRESS]
     assert credentials is not None
     assert credentials.authorities == "its CA"

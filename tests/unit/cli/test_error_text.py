@@ -1,4 +1,4 @@
-"""Hints as data, and the one line that the command line makes of an error."""
+"""Tests of hints as data, and of the line in which the command line reports an error."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_hint_survives_problem_json(hint: Hint) -> None:
 
 
 @pytest.mark.parametrize("details", [{"code": "newer"}, {"code": "inspect", "newer": "fact"}, {}, "inspect"])
-def test_a_hint_of_another_release_is_kept_as_words(details: object) -> None:
+def test_a_hint_of_another_release_is_kept_as_text(details: object) -> None:
     assert decode_hint({"hint": "do this", "hintDetails": details}) == "do this"
 
 

@@ -1,4 +1,4 @@
-"""`raftchaos exec`: which hosts a program finds at the proxies of its peer."""
+"""Tests of `raftchaos exec`: which host names it redirects to the proxies of its peer."""
 
 from __future__ import annotations
 
@@ -14,61 +14,63 @@ from raftchaos.subprocesses import host_override
 from tests.support.cli import CliResult
 
 
-def proxy(listen: str, upstream: str, own: str = "") -> ProxyView:
-    return ProxyView(node="a", name="a", listen=listen, upstream=upstream, stats=None, own_certificate=own)
+def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
+    return ProxyView(node="a", name="a", listen=listen, upstream=upstream, stats=None, own_certificate=own_certificate)
 
 
 @pytest.mark.parametrize(
-    ("listen", "upstream", "own", "found"),
+    ("listen", "upstream", "own_certificate", "overrides"),
     [
         ("127.1.0.1:443", "https://API.pay.test", "PEM", {"api.pay.test": "127.1.0.1"}),
         ("127.1.0.1:443", "api.pay.test:443", "", {"api.pay.test": "127.1.0.1"}),
-        ("127.1.0.1:443", "https://api.pay.test", "", None),  # its clients speak no TLS
-        ("127.0.0.1:443", "api.pay.test:443", "", None),  # other services are there
+        ("127.1.0.1:443", "https://api.pay.test", "", None),  # The proxy's clients do not use TLS.
+        ("127.0.0.1:443", "api.pay.test:443", "", None),  # Other services listen on this address.
         ("127.1.0.1:8443", "api.pay.test:443", "", None),
         ("10.0.0.1:443", "api.pay.test:443", "", None),
         ("127.1.0.1:443", "192.0.2.1:443", "", None),
         ("127.1.0.1:443", "localhost:443", "", None),
     ],
 )
-def test_hosts_are_found_at(
+def test_only_hosts_with_a_suitable_proxy_are_redirected(
     raftchaos: Callable[..., CliResult],
     monkeypatch: pytest.MonkeyPatch,
     listen: str,
     upstream: str,
-    own: str,
-    found: dict[str, str] | None,
+    own_certificate: str,
+    overrides: dict[str, str] | None,
 ) -> None:
-    become: list[object] = []
-    monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own)])
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
-    done = raftchaos("exec", "--", "true")
-    assert (done.code == 0) is (found is not None)
-    assert found is None or become[1] == found
+    exec_arguments: list[object] = []
+    monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own_certificate)])
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
+    result = raftchaos("exec", "--", "true")
+    assert (result.code == 0) is (overrides is not None)
+    assert overrides is None or exec_arguments[1] == overrides
 
 
 def test_all_ports_of_a_host_are_at_one_address(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    become: list[object] = []
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
+    exec_arguments: list[object] = []
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
     web = proxy("127.1.0.1:443", "https://api.pay.test", "PEM")
-    for place, code in (("127.1.0.2", 2), ("127.1.0.1", 0)):
-        found = [web, proxy(f"{place}:5432", "api.pay.test:5432")]
-        monkeypatch.setattr(program, "call_peer", lambda *_, found=found, **__: found)
-        done = raftchaos("exec", "--", "true")
-        assert done.code == code
-        assert code == 0 or "api.pay.test must share one address, but listen at 127.1.0.1 and at 127.1.0.2" in done.err
-    assert become[1] == {"api.pay.test": "127.1.0.1"}
+    for address, code in (("127.1.0.2", 2), ("127.1.0.1", 0)):
+        proxies = [web, proxy(f"{address}:5432", "api.pay.test:5432")]
+        monkeypatch.setattr(program, "call_peer", lambda *_, proxies=proxies, **__: proxies)
+        result = raftchaos("exec", "--", "true")
+        assert result.code == code
+        assert (
+            code == 0 or "api.pay.test must share one address, but listen at 127.1.0.1 and at 127.1.0.2" in result.err
+        )
+    assert exec_arguments[1] == {"api.pay.test": "127.1.0.1"}
 
 
-def test_no_host_is_found_where_a_stranger_says(
+def test_a_proxy_created_through_the_toxiproxy_api_redirects_no_host(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    become: list[object] = []
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *given: become.extend(given))
-    his = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, toxiproxy_name="his")
-    found = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", his, {})]
-    monkeypatch.setattr(program, "call_peer", lambda *_, **__: found)
+    exec_arguments: list[object] = []
+    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
+    untrusted = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, toxiproxy_name="his")
+    proxies = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", untrusted, {})]
+    monkeypatch.setattr(program, "call_peer", lambda *_, **__: proxies)
     assert raftchaos("exec", "--", "true").code == 0
-    assert become[1] == {"api.pay.test": "127.1.0.1"}
+    assert exec_arguments[1] == {"api.pay.test": "127.1.0.1"}

@@ -1,4 +1,4 @@
-"""Where commands keep and look for files, unless they are told."""
+"""Tests of the default directories in which commands store and look for files."""
 
 from __future__ import annotations
 
@@ -16,32 +16,34 @@ from tests.support.cli import CliResult
 Command = Callable[..., CliResult]
 
 
-def test_a_user_without_a_home_is_told_what_to_set(raftchaos: Command, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A container with an arbitrary user id and an empty environment."""
+def test_a_user_without_a_home_gets_a_hint_on_what_to_set(raftchaos: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This happens in a container with an arbitrary user id and an empty environment."""
 
-    def nobody(_: int) -> None:
+    def unknown_user(_: int) -> None:
         raise KeyError("uid not found")
 
     for variable in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(variable, raising=False)
-    monkeypatch.setattr(pwd, "getpwuid", nobody)
-    done = raftchaos("peer", "--name", "n")
-    assert (done.code, "HOME" in done.err, "--data-dir" in done.err) == (5, True, True)
-    assert f"the user {os.geteuid()}" in done.err
+    monkeypatch.setattr(pwd, "getpwuid", unknown_user)
+    result = raftchaos("peer", "--name", "n")
+    assert (result.code, "HOME" in result.err, "--data-dir" in result.err) == (5, True, True)
+    assert f"the user {os.geteuid()}" in result.err
     assert peer_settings({"data-dir": "/data"}).data_dir == Path("/data")
-    asked = raftchaos("status", "--peer", "127.0.0.1:1")
-    assert (asked.code, "home directory" in asked.err) == (3, False), "a command that needs no home asks for none"
+    status_result = raftchaos("status", "--peer", "127.0.0.1:1")
+    assert (status_result.code, "home directory" in status_result.err) == (3, False), (
+        "this command needs no home directory"
+    )
 
 
 @pytest.fixture
 def home_of_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """As a container has that was built for root, and runs as somebody else."""
+    """An inaccessible home directory, as in a container that was built for root and runs as another user."""
     for variable in ("XDG_STATE_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(variable, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     (tmp_path / "home").mkdir(mode=0)
-    for words in ["status", "--peer", "127.0.0.1:1"], ["fault", "revert", "--all"]:
-        main(words)  # imports what it needs, which may be closed to others, too
+    for arguments in ["status", "--peer", "127.0.0.1:1"], ["fault", "revert", "--all"]:
+        main(arguments)  # Import the commands' modules now, since the other user may not be able to read them.
     user = os.geteuid()
     if user == 0:
         os.seteuid(65534)
@@ -49,22 +51,22 @@ def home_of_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     os.seteuid(user)
 
 
-def test_a_home_that_is_closed_to_the_user_is_no_home(raftchaos: Command, home_of_another: Path) -> None:
+def test_an_inaccessible_home_counts_as_no_home(raftchaos: Command, home_of_another: Path) -> None:
     assert raftchaos("status", "--peer", "127.0.0.1:1").code == 3
-    done = raftchaos("fault", "revert", "--all")
-    assert (done.code, f"cannot use {home_of_another}" in done.err) == (5, True)
+    result = raftchaos("fault", "revert", "--all")
+    assert (result.code, f"cannot use {home_of_another}" in result.err) == (5, True)
 
 
 def test_a_command_on_files_finds_the_only_peer_of_the_machine(
     raftchaos: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its name need not be that of the host."""
+    """The peer's name need not be the host name."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    none = raftchaos("fault", "revert", "--all")
-    assert (none.code, "found no peer" in none.err) == (2, True)
+    without_peer = raftchaos("fault", "revert", "--all")
+    assert (without_peer.code, "found no peer" in without_peer.err) == (2, True)
     (tmp_path / "raftchaos" / "node-1").mkdir(parents=True)
-    one = raftchaos("fault", "revert", "--all")
-    assert str(tmp_path / "raftchaos" / "node-1") in one.err
+    with_one_peer = raftchaos("fault", "revert", "--all")
+    assert str(tmp_path / "raftchaos" / "node-1") in with_one_peer.err
     (tmp_path / "raftchaos" / "node-2").mkdir()
-    several = raftchaos("fault", "revert", "--all")
-    assert (several.code, "the peers node-1, node-2" in several.err) == (2, True)
+    with_two_peers = raftchaos("fault", "revert", "--all")
+    assert (with_two_peers.code, "the peers node-1, node-2" in with_two_peers.err) == (2, True)

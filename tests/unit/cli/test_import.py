@@ -1,4 +1,4 @@
-"""`raftchaos import`."""
+"""Tests of `raftchaos import`."""
 
 from __future__ import annotations
 
@@ -23,21 +23,21 @@ def test_the_exit_code_says_whether_anything_was_lost(
 ) -> None:
     file = tmp_path / "kills.yaml"
     file.write_text(PODS.replace("}}, duration", "}}, " + (extra.strip() + ", " if extra else "") + "duration"))
-    done = raftchaos("import", str(file))
-    assert done.code == code
-    assert "scenario: pod_kill" in done.out
-    assert ("remoteThing" in done.err) == bool(extra)
+    result = raftchaos("import", str(file))
+    assert result.code == code
+    assert "scenario: pod_kill" in result.out
+    assert ("remoteThing" in result.err) == bool(extra)
 
 
-def test_a_file_that_is_no_experiment_does_not_keep_others_back(
+def test_a_file_that_is_not_an_experiment_does_not_block_the_others(
     raftchaos: Callable[..., CliResult], tmp_path: Path
 ) -> None:
     (tmp_path / "kills.yaml").write_text(PODS)
     (tmp_path / "service.yaml").write_text("apiVersion: v1\nkind: Service\nmetadata: {name: web}\n")
-    done = raftchaos("import", *map(str, sorted(tmp_path.iterdir())))
-    assert done.code == 4
-    assert "scenario: pod_kill" in done.out
-    assert "service.yaml" in done.err
+    result = raftchaos("import", *map(str, sorted(tmp_path.iterdir())))
+    assert result.code == 4
+    assert "scenario: pod_kill" in result.out
+    assert "service.yaml" in result.err
     assert raftchaos("import", str(tmp_path / "service.yaml")).code == 2
 
 

@@ -1,4 +1,4 @@
-"""Ctrl-C ends a command that waits for something that never happens."""
+"""Tests that Ctrl-C ends a command that would otherwise wait forever."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from raftchaos.client import Client
 
 
 def test_a_signal_that_interrupts_no_system_call_is_noticed() -> None:
-    """As one that comes just before the loop waits: here another thread gets it."""
+    """A signal can arrive just before the event loop starts to wait. Sending it to another thread simulates that."""
 
     async def wait(_: Client) -> None:
         interrupt = threading.Timer(0.1, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGINT))

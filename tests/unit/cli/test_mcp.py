@@ -1,14 +1,16 @@
-"""`raftchaos mcp` without its extra."""
+"""Tests of `raftchaos mcp` when its optional dependency is not installed."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
-WITHOUT = "import sys; sys.modules['mcp'] = None; from raftchaos.cli.main import main; sys.exit(main(['mcp']))"
+RUN_WITHOUT_MCP = "import sys; sys.modules['mcp'] = None; from raftchaos.cli.main import main; sys.exit(main(['mcp']))"
 
 
-def test_it_says_what_to_install() -> None:
-    done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == 2
-    assert "pip install 'raftchaos[mcp]'" in done.stderr
+def test_the_error_names_the_extra_to_install() -> None:
+    result = subprocess.run(
+        [sys.executable, "-c", RUN_WITHOUT_MCP], capture_output=True, text=True, check=False, timeout=60
+    )
+    assert result.returncode == 2
+    assert "pip install 'raftchaos[mcp]'" in result.stderr

@@ -1,4 +1,4 @@
-"""Documents as files, and commands in sentences."""
+"""Tests of YAML output, of commands quoted in messages, and of terminal detection."""
 
 from __future__ import annotations
 
@@ -15,22 +15,20 @@ from raftchaos.model.schema.yaml_loader import read_yaml
 @pytest.mark.parametrize(
     "text", ["12e5", "1e+30", "0o17", "1.", "017", "yes", "null", "~", "1_000", "-", "a: b", "é", ""]
 )
-def test_a_text_stays_a_text(text: str) -> None:
-    [found] = read_yaml(as_yaml([{"a": text}]), "test", Problems())
-    assert found.data == {"a": text}
+def test_strings_survive_a_yaml_round_trip(text: str) -> None:
+    [document] = read_yaml(as_yaml([{"a": text}]), "test", Problems())
+    assert document.data == {"a": text}
 
 
-def test_commands_that_ask_no_peer_name_none() -> None:
+def test_the_peer_option_is_added_only_to_commands_that_need_it() -> None:
     text = "`raftchaos validate FILE`, then `raftchaos fault revert --all` or `raftchaos halt --peer a:1`"
     assert text_with_peer(cli, text, "b:1") == text
     assert text_with_peer(cli, "`raftchaos halt`", "b:1") == "`raftchaos halt --peer b:1`"
 
 
-@pytest.mark.parametrize(("terminal", "changes"), [("xterm", True), ("dumb", False), ("unknown", False)])
-def test_a_terminal_that_only_takes_lines_gets_lines(
-    terminal: str, changes: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(("terminal", "redraws"), [("xterm", True), ("dumb", False), ("unknown", False)])
+def test_only_a_capable_terminal_is_redrawn(terminal: str, redraws: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", terminal)
-    ends = os.openpty()
-    with os.fdopen(ends[0], "w"), os.fdopen(ends[1], "w") as stream:
-        assert can_redraw(stream) == changes
+    pty_fds = os.openpty()
+    with os.fdopen(pty_fds[0], "w"), os.fdopen(pty_fds[1], "w") as stream:
+        assert can_redraw(stream) == redraws

@@ -1,4 +1,4 @@
-"""Tables and lines of markup, in pipes and on terminals."""
+"""Tests of how tables and lines of markup are rendered in pipes and on terminals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`raftchaos scenario`, and experiments that name other documents."""
+"""Tests of `raftchaos scenario`, and of experiments that refer to other documents."""
 
 from __future__ import annotations
 
@@ -43,22 +43,20 @@ def test_show_rejects_an_unknown_name(raftchaos: Callable[..., CliResult]) -> No
     assert json.loads(result.out)["code"] == "not-found"
 
 
-def test_without_a_cluster_a_wrong_name_is_still_a_wrong_name(
-    raftchaos: Callable[..., CliResult], tmp_path: Path
-) -> None:
+def test_an_unknown_scenario_is_reported_without_a_cluster(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     file = _write(tmp_path / "experiment.yaml", LATENCY_EXPERIMENT.replace("latency", "bad-day"))
-    done = raftchaos("run", file, "--peer", "127.0.0.1:9")
-    assert done.code == 2
-    assert "bad-day" in done.err
+    result = raftchaos("run", file, "--peer", "127.0.0.1:9")
+    assert result.code == 2
+    assert "bad-day" in result.err
 
 
 async def test_an_orchestration_that_is_a_step_of_another_is_not_run_by_itself(
     ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
-    nested = LATENCY_EXPERIMENT.replace("slow-payments", "week").partition("  steps:")[0]
-    nested += "  steps: [{name: monday, orchestration: slow-payments}]\n"
+    outer = LATENCY_EXPERIMENT.replace("slow-payments", "week").partition("  steps:")[0]
+    outer += "  steps: [{name: monday, orchestration: slow-payments}]\n"
     inner = LATENCY_EXPERIMENT.replace("  targetNodes: {names: [node-1, node-2]}\n", "")
-    own = _write(tmp_path / "own.yaml", f"{nested}---\n{inner}")
-    [preview] = json.loads((await ask("run", own, "--dry-run", "-o", "json")).out)["previews"]
+    file = _write(tmp_path / "own.yaml", f"{outer}---\n{inner}")
+    [preview] = json.loads((await ask("run", file, "--dry-run", "-o", "json")).out)["previews"]
     assert preview["name"] == "week"
     assert all(step["name"].startswith("monday: ") for step in preview["steps"])

@@ -1,4 +1,4 @@
-"""The start of the command line costs nothing that is not needed."""
+"""Tests of the command line's startup: lazy imports, help texts and usage errors."""
 
 from __future__ import annotations
 
@@ -13,10 +13,21 @@ import pytest
 from raftchaos.cli.main import COMMANDS, cli
 from raftchaos.identity.tokens import new_api_token
 
-HEAVY = ("aiohttp", "pydantic", "pysyncobj", "statsmodels", "numpy", "rich", "yaml", "asyncio", "psutil", "uvloop")
+HEAVY_MODULES = (
+    "aiohttp",
+    "pydantic",
+    "pysyncobj",
+    "statsmodels",
+    "numpy",
+    "rich",
+    "yaml",
+    "asyncio",
+    "psutil",
+    "uvloop",
+)
 
 
-ASKING = (
+UNUSED_BY_PEER_COMMANDS = (
     "aiohttp",
     "pydantic",
     "pysyncobj",
@@ -27,21 +38,25 @@ ASKING = (
     "uvloop",
     "cryptography",
 )
-"""What a command that only asks a peer does without."""
+"""The modules that a command which only calls a peer must not import."""
 
-RUNNING = ("aiohttp", "rich", "difflib", "raftchaos.cli.commands.report", "raftchaos.model.explore.validation")
+UNUSED_BY_RUN = ("aiohttp", "rich", "difflib", "raftchaos.cli.commands.report", "raftchaos.model.explore.validation")
 EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
 
 
 @pytest.mark.parametrize(
-    ("words", "without", "told"),
+    ("arguments", "forbidden_modules", "expected"),
     [
-        (["--help"], HEAVY, "raftchaos"),
-        (["--version"], HEAVY, "raftchaos"),
-        (["status", "--peer", "127.0.0.1:1"], ASKING, "no peer responded: 127.0.0.1:1: no peer is running there"),
-        (["task", "list", "--peer", "127.0.0.1:1"], ASKING, "no peer responded"),
-        (["halt", "--peer", "127.0.0.1:1"], ASKING, "no peer responded"),
-        (["run", EXAMPLE, "--peer", "127.0.0.1:1"], RUNNING, "no peer responded"),
+        (["--help"], HEAVY_MODULES, "raftchaos"),
+        (["--version"], HEAVY_MODULES, "raftchaos"),
+        (
+            ["status", "--peer", "127.0.0.1:1"],
+            UNUSED_BY_PEER_COMMANDS,
+            "no peer responded: 127.0.0.1:1: no peer is running there",
+        ),
+        (["task", "list", "--peer", "127.0.0.1:1"], UNUSED_BY_PEER_COMMANDS, "no peer responded"),
+        (["halt", "--peer", "127.0.0.1:1"], UNUSED_BY_PEER_COMMANDS, "no peer responded"),
+        (["run", EXAMPLE, "--peer", "127.0.0.1:1"], UNUSED_BY_RUN, "no peer responded"),
         (
             ["validate", EXAMPLE],
             ("raftchaos.model.faults.host.partition", "pydantic", "aiohttp", "asyncio", "http.client", "zoneinfo"),
@@ -49,16 +64,18 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         ),
     ],
 )
-def test_a_command_imports_nothing_heavy(words: list[str], without: tuple[str, ...], told: str) -> None:
+def test_a_command_imports_nothing_heavy(
+    arguments: list[str], forbidden_modules: tuple[str, ...], expected: str
+) -> None:
     code = (
         "import sys; from raftchaos.cli.main import main\n"
-        f"try: main({words!r})\n"
+        f"try: main({arguments!r})\n"
         "except SystemExit: pass\n"
-        f"sys.exit(','.join(m for m in {without!r} if m in sys.modules) or 0)"
+        f"sys.exit(','.join(m for m in {forbidden_modules!r} if m in sys.modules) or 0)"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    assert told in done.stdout + done.stderr
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stderr
+    assert expected in result.stdout + result.stderr
 
 
 def test_the_list_of_commands_and_the_commands_agree() -> None:
@@ -71,56 +88,66 @@ def test_the_list_of_commands_and_the_commands_agree() -> None:
 
 def test_every_command_has_help_with_an_example(raftchaos) -> None:  # type: ignore[no-untyped-def]
     for name in COMMANDS:
-        done = raftchaos(name, "--help")
-        assert done.code == 0, name
-        assert done.out.startswith(f"Usage: raftchaos {name}")
-        if "COMMAND" not in done.out.splitlines()[0]:
-            assert f"raftchaos {name}" in done.out.split("\n", 1)[1], f"{name} shows no example"
+        result = raftchaos(name, "--help")
+        assert result.code == 0, name
+        assert result.out.startswith(f"Usage: raftchaos {name}")
+        if "COMMAND" not in result.out.splitlines()[0]:
+            assert f"raftchaos {name}" in result.out.split("\n", 1)[1], f"{name} shows no example"
 
 
 @pytest.mark.parametrize("group", ["analytics", "audit", "ca", "dashboards", "fault", "node", "proxy", "task", "token"])
-def test_a_group_says_of_each_command_the_whole_sentence(raftchaos, group: str) -> None:  # type: ignore[no-untyped-def]
-    done = raftchaos(group, "--help")
-    assert done.code == 0
-    assert "..." not in done.out.split("Commands:")[1]
+def test_group_help_does_not_truncate_command_summaries(raftchaos, group: str) -> None:  # type: ignore[no-untyped-def]
+    result = raftchaos(group, "--help")
+    assert result.code == 0
+    assert "..." not in result.out.split("Commands:")[1]
 
 
-def test_wrong_values_are_told_with_the_help_of_their_command(raftchaos) -> None:  # type: ignore[no-untyped-def]
-    done = raftchaos("proxy", "list", "--peer", "nowhere:port")
-    assert done.code == 2
-    assert "`raftchaos proxy list --help`" in done.err
+def test_an_invalid_value_points_to_the_help_of_its_command(raftchaos) -> None:  # type: ignore[no-untyped-def]
+    result = raftchaos("proxy", "list", "--peer", "nowhere:port")
+    assert result.code == 2
+    assert "`raftchaos proxy list --help`" in result.err
 
 
 def test_the_shell_completes_commands() -> None:
-    words = {"COMP_WORDS": "raftchaos task sh", "COMP_CWORD": "2", "_RAFTCHAOS_COMPLETE": "bash_complete"}
+    completion_variables = {
+        "COMP_WORDS": "raftchaos task sh",
+        "COMP_CWORD": "2",
+        "_RAFTCHAOS_COMPLETE": "bash_complete",
+    }
     command = [str(Path(sys.executable).with_name("raftchaos"))]
-    done = subprocess.run(command, env={**os.environ, **words}, capture_output=True, text=True, timeout=60, check=False)
-    assert done.stdout.split() == ["plain,show"]
+    result = subprocess.run(
+        command, env={**os.environ, **completion_variables}, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert result.stdout.split() == ["plain,show"]
 
 
-def test_a_login_without_a_terminal_and_a_token_says_how(raftchaos, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+def test_a_login_without_a_terminal_or_a_token_suggests_a_token_file(
+    raftchaos, monkeypatch: pytest.MonkeyPatch
+) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
-    done = raftchaos("login", "127.0.0.1:1")
-    assert done.code == 2
-    assert "--token-file" in done.err
+    result = raftchaos("login", "127.0.0.1:1")
+    assert result.code == 2
+    assert "--token-file" in result.err
 
 
 def test_a_login_with_a_token_asks_the_peer(raftchaos, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv("RAFTCHAOS_TOKEN", f"{new_api_token().text}@{'0' * 64}")
-    done = raftchaos("login", "127.0.0.1:1")
-    assert done.code == 3, done.err
-    assert "127.0.0.1:1" in done.err
+    result = raftchaos("login", "127.0.0.1:1")
+    assert result.code == 3, result.err
+    assert "127.0.0.1:1" in result.err
 
 
-@pytest.mark.parametrize("words", [["task"], ["node"], ["proxy"], ["fault"]])
-def test_every_subcommand_has_help_with_an_example(raftchaos, words: list[str]) -> None:  # type: ignore[no-untyped-def]
+@pytest.mark.parametrize("arguments", [["task"], ["node"], ["proxy"], ["fault"]])
+def test_every_subcommand_has_help_with_an_example(raftchaos, arguments: list[str]) -> None:  # type: ignore[no-untyped-def]
     context = cli.make_context("raftchaos", ["--help"], resilient_parsing=True)
-    group = cli.get_command(context, words[0])  # type: ignore[attr-defined]
+    group = cli.get_command(context, arguments[0])  # type: ignore[attr-defined]
     for name in group.list_commands(context):  # type: ignore[union-attr]
-        done = raftchaos(*words, name, "--help")
-        assert done.code == 0, name
-        assert f"raftchaos {words[0]} {name}" in done.out.split("\n", 1)[1], f"{words[0]} {name} shows no example"
+        result = raftchaos(*arguments, name, "--help")
+        assert result.code == 0, name
+        assert f"raftchaos {arguments[0]} {name}" in result.out.split("\n", 1)[1], (
+            f"{arguments[0]} {name} shows no example"
+        )
 
 
 def test_help_is_also_a_command(raftchaos) -> None:  # type: ignore[no-untyped-def]
@@ -128,18 +155,18 @@ def test_help_is_also_a_command(raftchaos) -> None:  # type: ignore[no-untyped-d
     assert raftchaos("help", "task", "list").out == raftchaos("task", "list", "--help").out
 
 
-def test_a_typo_is_told_with_the_word_that_was_meant(raftchaos) -> None:  # type: ignore[no-untyped-def]
-    done = raftchaos("staus")
-    assert done.code == 2
-    assert done.err == "error: there is no command 'staus'; you may mean `raftchaos status`\n"
+def test_a_mistyped_command_gets_a_suggestion(raftchaos) -> None:  # type: ignore[no-untyped-def]
+    result = raftchaos("staus")
+    assert result.code == 2
+    assert result.err == "error: there is no command 'staus'; you may mean `raftchaos status`\n"
 
 
 @pytest.mark.parametrize(
-    "words",
+    "arguments",
     [["run"], ["validate"], ["status", "--nothing"], ["task", "show"], ["status", "-o", "xml"], ["proxy", "add", "a"]],
 )
-def test_wrong_words_end_with_two(raftchaos, words: list[str]) -> None:  # type: ignore[no-untyped-def]
-    done = raftchaos(*words)
-    assert done.code == 2
-    assert done.err.startswith("error: ")
-    assert "--help" in done.err
+def test_usage_errors_give_exit_code_2(raftchaos, arguments: list[str]) -> None:  # type: ignore[no-untyped-def]
+    result = raftchaos(*arguments)
+    assert result.code == 2
+    assert result.err.startswith("error: ")
+    assert "--help" in result.err

@@ -1,4 +1,4 @@
-"""Standard streams that are closed, full, gone or of few letters: told in words, never with a traceback."""
+"""Tests that closed, full, broken or ASCII-only standard streams cause a message and never a traceback."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ spec:
 
 
 def run(shell: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    """The command line within a shell line, as `raftchaos`."""
+    """Run a shell line in which `raftchaos` invokes the command line."""
     command = f'raftchaos() {{ "{sys.executable}" -m raftchaos.cli.main "$@"; }}\n{shell}'
     return subprocess.run(
         ["bash", "-c", command],
@@ -32,7 +32,7 @@ def run(shell: str, **environment: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(
-    ("shell", "code", "told"),
+    ("shell", "code", "expected"),
     [
         ("raftchaos fault types >&-", 5, "stdout is closed"),
         ("raftchaos fault types -o json >&-", 5, "stdout is closed"),
@@ -46,33 +46,35 @@ def run(shell: str, **environment: str) -> subprocess.CompletedProcess[str]:
         ("raftchaos validate nothing.yaml 2>/dev/full", 2, ""),
     ],
 )
-def test_streams_that_take_or_give_nothing(shell: str, code: int, told: str) -> None:
-    done = run(shell)
-    assert done.returncode == code, done
-    assert told in done.stderr
-    assert "Traceback" not in done.stderr + done.stdout
-    assert "Exception ignored" not in done.stderr
+def test_unusable_streams_cause_no_traceback(shell: str, code: int, expected: str) -> None:
+    result = run(shell)
+    assert result.returncode == code, result
+    assert expected in result.stderr
+    assert "Traceback" not in result.stderr + result.stdout
+    assert "Exception ignored" not in result.stderr
 
 
-def test_letters_that_the_terminal_does_not_know(tmp_path: Path) -> None:
+def test_characters_that_the_terminal_cannot_encode_are_replaced(tmp_path: Path) -> None:
     file = tmp_path / "süß.yaml"
     file.write_text(DOCUMENT, encoding="utf-8")
-    done = run(f"raftchaos validate '{file}' '{file}.nicht-da'; raftchaos validate '{file}'", PYTHONIOENCODING="ascii")
-    assert done.returncode == 0, done
-    assert "s??.yaml" in done.stdout
-    assert "Traceback" not in done.stderr
+    result = run(
+        f"raftchaos validate '{file}' '{file}.nicht-da'; raftchaos validate '{file}'", PYTHONIOENCODING="ascii"
+    )
+    assert result.returncode == 0, result
+    assert "s??.yaml" in result.stdout
+    assert "Traceback" not in result.stderr
 
 
-@pytest.mark.parametrize("words", ["", "task", "node", "proxy", "fault"])
-def test_a_group_without_its_command_shows_its_help(words: str) -> None:
-    done = run(f"raftchaos {words}")
-    assert done.returncode == 2
-    assert done.stderr.startswith(f"Usage: raftchaos {words}".strip())
-    assert done.stdout == ""
+@pytest.mark.parametrize("group", ["", "task", "node", "proxy", "fault"])
+def test_a_group_without_its_command_shows_its_help(group: str) -> None:
+    result = run(f"raftchaos {group}")
+    assert result.returncode == 2
+    assert result.stderr.startswith(f"Usage: raftchaos {group}".strip())
+    assert result.stdout == ""
 
 
 def test_errors_as_yaml() -> None:
-    done = run("raftchaos validate nothing.yaml -o yaml")
-    assert done.returncode == 2
-    assert "code: usage" in done.stdout
-    assert "exitCode: 2" in done.stdout
+    result = run("raftchaos validate nothing.yaml -o yaml")
+    assert result.returncode == 2
+    assert "code: usage" in result.stdout
+    assert "exitCode: 2" in result.stdout

@@ -1,4 +1,4 @@
-"""How tasks, previews and errors are shown."""
+"""Tests of how tasks, previews and errors are displayed."""
 
 from __future__ import annotations
 
@@ -36,39 +36,40 @@ from tests.support.api.task_views import run, step, task
 
 
 def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    done = run(status="succeeded", endedMs=11_200, effects=[{"touched": 7, "requests": 9}, {"touched": 1}])
-    render(*task_parts(task(done, status="completed", verdict="observed"), verbose=True))
-    shown = capsys.readouterr().out
+    ended_run = run(status="succeeded", endedMs=11_200, effects=[{"touched": 7, "requests": 9}, {"touched": 1}])
+    render(*task_parts(task(ended_run, status="completed", verdict="observed"), verbose=True))
+    text = capsys.readouterr().out
     for word in ("slow [web]", "node-1", "succeeded", "10.2", "requests 9", "observed"):
-        assert word in shown, word
-    assert format_touched(done) == "7, 1"  # of two faults, which count different things
-    assert format_counters(done) == "requests 9"
+        assert word in text, word
+    assert format_touched(ended_run) == "7, 1"  # The two faults count different things.
+    assert format_counters(ended_run) == "requests 9"
 
 
 @pytest.mark.parametrize(
-    ("ended", "reason", "seconds"),
+    ("ended_ms", "reason", "seconds"),
     [
         (11_200, "", "10.2"),
         (5_000, "cancelled", "4.0"),
         (5_000, "nodeFailed", "≤ 4.0"),
-        (60_200, "", "≤ 59.2"),  # cut off at its end: it could tell it only much later
+        # The node was cut off when the run ended, and could report the end only much later.
+        (60_200, "", "≤ 59.2"),
     ],
 )
-def test_a_time_that_nobody_saw_is_a_bound(ended: int, reason: str, seconds: str) -> None:
-    assert format_active_seconds(run(endedMs=ended, reason=reason), planned_seconds=10.0) == seconds
+def test_an_unobserved_duration_is_shown_as_an_upper_bound(ended_ms: int, reason: str, seconds: str) -> None:
+    assert format_active_seconds(run(endedMs=ended_ms, reason=reason), planned_seconds=10.0) == seconds
 
 
-def because(text: str, category: str | None = None) -> dict[str, Any]:
+def reason_fields(text: str, category: str | None = None) -> dict[str, Any]:
     """Return the fields of a task that has one reason with this text."""
     reason = f"{category}: {text}" if category else text
     return {"reason": reason, "reasonCategory": category, "reasons": [{"code": "any", "text": text}]}
 
 
 def test_a_wait_says_at_once_that_the_service_broke() -> None:
-    said: list[str] = []
-    broke = because("while redis refused connections, 'cart' was failing for 6 s", "steadyState")
-    LineDisplay(said.append).update(task(status="recovering", **broke))
-    assert "recovering (the service failed: while redis refused" in said[0]
+    printed: list[str] = []
+    breach_fields = reason_fields("while redis refused connections, 'cart' was failing for 6 s", "steadyState")
+    LineDisplay(printed.append).update(task(status="recovering", **breach_fields))
+    assert "recovering (the service failed: while redis refused" in printed[0]
 
 
 def test_the_keyword_of_a_run_is_spelled_out_and_an_error_message_is_not() -> None:
@@ -113,9 +114,9 @@ def test_voters_that_are_not_reached_are_named(capsys: pytest.CaptureFixture[str
     render(*status_parts(status))
     assert "2 of 3 voters reachable, not node-2" in capsys.readouterr().out
     render(*status_parts(replace(status, quorum=replace(quorum, reachable=voters), unsafe=("a", "b"))))
-    shown = capsys.readouterr().out
-    assert "3 of 3 voters reachable\n" in shown.replace(" \n", "\n")
-    assert re.search("safe to start +no: a; b", shown)
+    text = capsys.readouterr().out
+    assert "3 of 3 voters reachable\n" in text.replace(" \n", "\n")
+    assert re.search("safe to start +no: a; b", text)
 
 
 PROBES = [
@@ -139,58 +140,68 @@ SERVICE = {
 
 
 @pytest.mark.parametrize(
-    ("ended", "said"),
+    ("task_fields", "last_line"),
     [
         (
             {"verdict": "passed", "service": SERVICE},
             "verdict passed: the service kept its steady state; it recovered 1.2 s after the last fault",
         ),
         (
-            {"verdict": "observed", **because("in 58 of 60 s every request failed")},
+            {"verdict": "observed", **reason_fields("in 58 of 60 s every request failed")},
             "verdict observed: in 58 of 60 s every request failed; add `steadyState` to the experiment to get a "
             "verdict",
         ),
         (
-            {"verdict": "failed", "status": "aborted", **because("'a' on n1: 503", "steadyState"), "service": SERVICE},
+            {
+                "verdict": "failed",
+                "status": "aborted",
+                **reason_fields("'a' on n1: 503", "steadyState"),
+                "service": SERVICE,
+            },
             "verdict failed: 'a' on n1: 503; it recovered 1.2 s after the last fault",
         ),
         (
-            {"verdict": "inconclusive", "status": "aborted", **because("'answers' on n1: 503", "notWell")},
+            {"verdict": "inconclusive", "status": "aborted", **reason_fields("'answers' on n1: 503", "notWell")},
             "verdict inconclusive: the service was not healthy before the first fault, so none was injected: 'answers' "
             "on n1: 503",
         ),
         (
-            {"verdict": "inconclusive", "status": "cancelled", **because("enough")},
+            {"verdict": "inconclusive", "status": "cancelled", **reason_fields("enough")},
             "verdict inconclusive: cancelled: enough",
         ),
-        ({"verdict": "inconclusive", "status": "cancelled", **because("cancelled")}, "verdict inconclusive: cancelled"),
+        (
+            {"verdict": "inconclusive", "status": "cancelled", **reason_fields("cancelled")},
+            "verdict inconclusive: cancelled",
+        ),
     ],
 )
 def test_the_last_line_of_an_ended_task_is_its_verdict(
-    capsys: pytest.CaptureFixture[str], ended: dict[str, Any], said: str
+    capsys: pytest.CaptureFixture[str], task_fields: dict[str, Any], last_line: str
 ) -> None:
-    render(*task_parts(task(run(status="succeeded"), **{"status": "completed", **ended})))
-    assert capsys.readouterr().out.splitlines()[-1] == said
+    render(*task_parts(task(run(status="succeeded"), **{"status": "completed", **task_fields})))
+    assert capsys.readouterr().out.splitlines()[-1] == last_line
 
 
 def test_a_service_that_broke_is_followed_by_what_to_look_for(capsys: pytest.CaptureFixture[str]) -> None:
-    hung = step(run(status="interrupted", reason="steadyState"), faults=[{"type": "blackhole", "parameters": {}}])
-    broke = {"brokeIn": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
-    render(*task_parts(task(steps=[hung], **broke)))
-    shown = capsys.readouterr().out
-    assert "look for a missing or long client timeout" in shown
-    assert "the service failed" in shown
-    assert "steadyState" not in shown
+    blackhole_step = step(
+        run(status="interrupted", reason="steadyState"), faults=[{"type": "blackhole", "parameters": {}}]
+    )
+    breach_fields = {"brokeIn": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
+    render(*task_parts(task(steps=[blackhole_step], **breach_fields)))
+    text = capsys.readouterr().out
+    assert "look for a missing or long client timeout" in text
+    assert "the service failed" in text
+    assert "steadyState" not in text
 
 
-def test_what_the_probes_saw(capsys: pytest.CaptureFixture[str]) -> None:
+def test_probe_results_are_shown_as_tables(capsys: pytest.CaptureFixture[str]) -> None:
     render(*task_parts(task(status="completed", verdict="passed", service=SERVICE)))
-    shown = capsys.readouterr().out
-    assert re.search(r"answers +40 +2 +1\n", shown)
-    assert re.search(r"answers +before the faults +4 ms +6 ms +9 ms +< 1000 ms\n", shown)
-    assert re.search(r"answers +during the faults +204 ms +340 ms +990 ms +< 1000 ms\n", shown)
-    assert "requests through the proxies: none of 300 requests failed" in shown
-    assert "\n\n\n" not in shown, "one empty line between two tables is enough"
+    text = capsys.readouterr().out
+    assert re.search(r"answers +40 +2 +1\n", text)
+    assert re.search(r"answers +before the faults +4 ms +6 ms +9 ms +< 1000 ms\n", text)
+    assert re.search(r"answers +during the faults +204 ms +340 ms +990 ms +< 1000 ms\n", text)
+    assert "requests through the proxies: none of 300 requests failed" in text
+    assert "\n\n\n" not in text, "one empty line between two tables is enough"
 
 
 def test_a_task_that_recovers_says_what_it_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
@@ -218,17 +229,17 @@ def test_exit_codes_of_tasks(status: str, verdict: str | None, code: int) -> Non
     assert task_exit_code(task(status=status, verdict=verdict)) == code
 
 
-def test_lines_tell_each_change_once() -> None:
-    said: list[str] = []
-    lines = LineDisplay(said.append)
+def test_the_line_display_prints_each_change_once() -> None:
+    printed: list[str] = []
+    display = LineDisplay(printed.append)
     for status in ("planned", "granted", "active", "active"):
-        lines.update(task(run(status=status)))
-    lines.update(task(run(status="interrupted", reason="halted"), status="halted"))
-    assert said == [
+        display.update(task(run(status=status)))
+    display.update(task(run(status="interrupted", reason="halted"), status="halted"))
+    assert printed == [
         "task t: running",
         "step 1/1 slow [web]: node-1 active",
         "step 1/1 slow [web]: node-1 interrupted (halted)",
-        "task t: halted",  # last, as it was
+        "task t: halted",  # The task's status comes last, in the order of the events.
     ]
 
 
@@ -253,7 +264,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "durationSeconds": 30.0,
         "delayBeforeSeconds": 0.0,
         "continueOnFailure": False,
-        "runs": [{"run": f"p/1/0/*/{place}", "node": "*", "durationSeconds": 30.0} for place in (1, 2)],
+        "runs": [{"run": f"p/1/0/*/{number}", "node": "*", "durationSeconds": 30.0} for number in (1, 2)],
         "deeds": {"node-1": "disk_fill takes 1 GiB of /dev/sda"},
     }
     preview = {
@@ -270,7 +281,7 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "stages": [["a"], ["a", "b"]],
     }
     render(*preview_parts(msgspec.convert(preview, PreviewAnswer)))
-    shown = capsys.readouterr().out
+    text = capsys.readouterr().out
     for word in (
         "a, b",
         "stage 1 on a",
@@ -282,11 +293,11 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         "halted",
         "selfHarm",
     ):
-        assert word in shown, word
+        assert word in text, word
 
 
 @pytest.mark.parametrize(
-    ("words", "output"),
+    ("arguments", "output"),
     [
         (["status", "-o", "json"], "json"),
         (["status", "--output=json"], "json"),
@@ -296,8 +307,8 @@ def test_a_preview(capsys: pytest.CaptureFixture[str]) -> None:
         (["run", "json"], "table"),
     ],
 )
-def test_which_output_words_ask_for(words: list[str], output: str) -> None:
-    assert requested_output_format(words) == output
+def test_the_output_format_is_read_from_the_arguments(arguments: list[str], output: str) -> None:
+    assert requested_output_format(arguments) == output
 
 
 def test_an_error_as_data() -> None:
@@ -312,7 +323,7 @@ def test_every_error_has_an_exit_code_of_the_documented_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "words"),
+    ("value", "text"),
     [
         (300.0, "300"),
         (0.05, "0.05"),
@@ -323,8 +334,8 @@ def test_every_error_has_an_exit_code_of_the_documented_ones() -> None:
         (3, "3"),
     ],
 )
-def test_values_are_shown_as_people_write_them(value: object, words: str) -> None:
-    assert format_value(value) == words
+def test_values_are_shown_as_people_write_them(value: object, text: str) -> None:
+    assert format_value(value) == text
 
 
 def test_times_and_brackets() -> None:
@@ -343,20 +354,20 @@ def test_the_bar_of_the_task_grows_with_its_runs() -> None:
     assert task_progress(view, 2_000) == 0.2
     assert task_progress(view, 6_000) == pytest.approx(
         0.2 + 0.4 / 2 / 2
-    )  # four of ten seconds, half of the time, one of two
+    )  # This is 4 of 10 seconds, in a step that takes half of the time, on one of two nodes.
     assert task_progress(view, 60_000) == pytest.approx(0.2 + 0.9 / 2 / 2)
     assert task_progress(task(run(), progress=0.7), 9_000) == 0.7  # its steps are not known
     assert task_progress(replace(view, mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
 
 
-def test_runs_that_do_not_fit_on_the_screen_give_way_to_those_that_go_on() -> None:
-    ended = [(step(), run(id=f"e{n}", endedMs=1)) for n in range(8)]
-    going = [(step(), run(id=f"g{n}")) for n in range(3)]
-    shown, hidden = select_visible_runs([*ended, *going], 6)
-    assert [one.id for _, one in shown] == ["e5", "e6", "e7", "g0", "g1", "g2"]
-    assert hidden == 5
-    assert select_visible_runs(going, 6) == (going, 0)
-    assert len(select_visible_runs([*going] * 30, 1)[0]) == 5
+def test_active_runs_take_precedence_when_the_screen_is_full() -> None:
+    ended_runs = [(step(), run(id=f"e{n}", endedMs=1)) for n in range(8)]
+    active_runs = [(step(), run(id=f"g{n}")) for n in range(3)]
+    visible, hidden_count = select_visible_runs([*ended_runs, *active_runs], 6)
+    assert [run_view.id for _, run_view in visible] == ["e5", "e6", "e7", "g0", "g1", "g2"]
+    assert hidden_count == 5
+    assert select_visible_runs(active_runs, 6) == (active_runs, 0)
+    assert len(select_visible_runs([*active_runs] * 30, 1)[0]) == 5
 
 
 def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> None:
@@ -366,16 +377,16 @@ def test_a_list_without_entries_says_so(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_a_narrow_terminal_folds_no_status(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftchaos.cli.views.output.output_width", lambda: 80)
-    done = run(status="revertFailed", endedMs=11_200, effects=[{"touched": 7, "requests": 9}], reason="long " * 20)
-    render(*task_parts(task(done)))
-    shown = capsys.readouterr().out
-    assert "revertFailed" in shown
-    assert "node-1" in shown
-    assert "requests 9" not in shown
-    assert max(len(line) for line in shown.splitlines()) <= 80
+    ended_run = run(status="revertFailed", endedMs=11_200, effects=[{"touched": 7, "requests": 9}], reason="long " * 20)
+    render(*task_parts(task(ended_run)))
+    text = capsys.readouterr().out
+    assert "revertFailed" in text
+    assert "node-1" in text
+    assert "requests 9" not in text
+    assert max(len(line) for line in text.splitlines()) <= 80
 
 
-def test_what_was_left_out_of_an_ended_task_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_dropped_parts_of_an_ended_task_are_named(capsys: pytest.CaptureFixture[str]) -> None:
     render(*task_parts(task(shed=["runs", "node effects"])))
     assert "runs, node effects: see `raftchaos report" in capsys.readouterr().out
 
@@ -384,53 +395,53 @@ def test_what_was_left_out_of_an_ended_task_is_said(capsys: pytest.CaptureFixtur
 def test_no_address_is_broken_in_a_narrow_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, width: int
 ) -> None:
-    """It would be copied."""
+    """Users copy addresses from the table."""
     monkeypatch.setattr(output, "output_width", lambda: width)
     rows = table("proxy", "listens on", "upstream", "labels", "connections")
-    address = "[2001:db8:1234:5678::1]:9001"  # `:1234:` is an emoji for some
+    address = "[2001:db8:1234:5678::1]:9001"  # Some renderers treat `:1234:` as an emoji.
     rows.add_row("payments", "127.0.0.1:9101", address, "zone=eu-1, rack=b, floor=2, room=17", "12")
     render(rows)
-    shown = capsys.readouterr().out
-    assert all(word in shown for word in ("127.0.0.1:9101", address, "connections"))
+    text = capsys.readouterr().out
+    assert all(word in text for word in ("127.0.0.1:9101", address, "connections"))
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("90", 90), ("1.5m", 90), ("30s", 30), ("250ms", 0.25), ("2d", 172_800), ("1m30s", 90)]
 )
-def test_spans_of_time(text: str, seconds: float) -> None:
+def test_durations_are_parsed(text: str, seconds: float) -> None:
     assert duration_seconds(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "-5", "5 parsecs", "1e9", "s", "nan", "1m-30s", "5 5"])
-def test_what_is_no_span_of_time(text: str) -> None:
+def test_invalid_durations_are_refused(text: str) -> None:
     with pytest.raises(click.BadParameter, match="expected seconds"):
         duration_seconds(text)
 
 
-@pytest.mark.parametrize("words", [("task", "ls"), ("proxy", "rm"), ("fault", "recover"), ("version",)])
-def test_short_words_are_known(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([*words, "--help"]) == 0
+@pytest.mark.parametrize("arguments", [("task", "ls"), ("proxy", "rm"), ("fault", "recover"), ("version",)])
+def test_command_aliases_are_known(arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([*arguments, "--help"]) == 0
     assert "Example" in capsys.readouterr().out
 
 
-def test_what_stayed_after_a_fault_has_its_interval() -> None:
+def test_a_lasting_effect_is_shown_with_its_confidence_interval() -> None:
     """-25.7 ms alone looks as if the fault had made the service faster."""
-    one = Impact("latency_p95", "ms", Estimate(270.0), "interruptedTimeSeries", "+270 ms p95")
-    assert format_lasting_effect(one) == ""
-    assert format_lasting_effect(replace(one, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % CI: -60 to 9)"
-    assert format_lasting_effect(replace(one, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
+    impact = Impact("latency_p95", "ms", Estimate(270.0), "interruptedTimeSeries", "+270 ms p95")
+    assert format_lasting_effect(impact) == ""
+    assert format_lasting_effect(replace(impact, lasting=Estimate(-25.7, -60.0, 9.0))) == "-25.7 ms (95 % CI: -60 to 9)"
+    assert format_lasting_effect(replace(impact, lasting=Estimate(-87.0))) == "-87 ms (too little data for an interval)"
 
 
 @pytest.mark.parametrize(
-    ("availability", "errors", "told"),
+    ("availability", "errors", "expected"),
     [
         (1.0, 0.6, "20.00 of 100 in the last minute"),
         (1.0, 1.0, "20.00 of 100"),
         (0.0, 1.0, "20.00 of 100, no responses for 9 s"),
     ],
 )
-def test_a_score_says_of_which_time_it_is(availability: float, errors: float, told: str) -> None:
-    """A service that recovered seconds ago still has a low one."""
+def test_a_health_score_names_the_period_that_it_covers(availability: float, errors: float, expected: str) -> None:
+    """A service that recovered seconds ago still has a low score."""
     measured = {"availability": availability, "errors": errors, "waiting": 9.0}
     factors = tuple(HealthFactor(name, value, 0.0, 0.3, 0.0) for name, value in measured.items())
-    assert format_health(HealthScore("n1", 20.0, factors, ())) == told
+    assert format_health(HealthScore("n1", 20.0, factors, ())) == expected

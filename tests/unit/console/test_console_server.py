@@ -1,4 +1,4 @@
-"""`raftchaos console`: who may use it, and what it passes on."""
+"""Tests of `raftchaos console`: access control, and the requests that it forwards to the peer."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ API = "/api/v1"
 
 
 @dataclass
-class Opened:
+class RunningConsole:
     """A console of a peer, and a browser that has not signed in."""
 
     peer: SecuredPeer
@@ -44,7 +44,7 @@ class Opened:
 
 
 @pytest.fixture
-async def console(tmp_path: Path) -> AsyncIterator[Opened]:
+async def console(tmp_path: Path) -> AsyncIterator[RunningConsole]:
     async with secured_peer(tmp_path) as peer:
         client = Client([peer.address], timeout=1.0, credentials=Credentials(socket=peer.socket))
         server = ConsoleServer(client)
@@ -53,10 +53,10 @@ async def console(tmp_path: Path) -> AsyncIterator[Opened]:
             server.serving("127.0.0.1", 0),
             http_session(f"http://{server.address}") as browser,
         ):
-            yield Opened(peer, server, browser)
+            yield RunningConsole(peer, server, browser)
 
 
-async def test_a_link_opens_the_console_once(console: Opened) -> None:
+async def test_a_link_opens_the_console_once(console: RunningConsole) -> None:
     async with console.browser.get("/") as response:
         assert await response.read() == (STATIC_DIRECTORY / "index.html").read_bytes()
         assert "frame-ancestors 'none'" in response.headers["Content-Security-Policy"]
@@ -66,30 +66,30 @@ async def test_a_link_opens_the_console_once(console: Opened) -> None:
     link = console.server.link()
     assert await console.sign_in(link) == 200
     async with console.browser.get(f"{API}/session") as response:
-        told = await response.json()
-        assert (told["role"], told["node"]) == ("admin", console.peer.peer.name)
+        session = await response.json()
+        assert (session["role"], session["node"]) == ("admin", console.peer.peer.name)
     del console.browser.headers["Authorization"]
-    assert await console.sign_in(link) == 401, "it was used"
+    assert await console.sign_in(link) == 401, "the link has already been used"
     assert await console.sign_in("#link=guess") == 401
     async with console.browser.get(f"{API}/status") as response:
         assert response.status == 401
 
 
-def test_a_link_is_good_for_minutes_and_a_secret_as_long_as_the_console() -> None:
+def test_a_link_expires_and_a_session_secret_does_not() -> None:
     now = 0.0
     sessions = Sessions(lambda: now)
-    late = sessions.create_link()
-    soon = sessions.create_link()
-    secret = sessions.redeem_link(soon)
+    expiring_link = sessions.create_link()
+    redeemed_link = sessions.create_link()
+    secret = sessions.redeem_link(redeemed_link)
     assert secret is not None
     now = LINK_LIFETIME_SECONDS + 1
-    assert sessions.redeem_link(late) is None
+    assert sessions.redeem_link(expiring_link) is None
     assert sessions.is_valid(secret)
     assert not sessions.is_valid("")
     assert not sessions.is_valid("é")
 
 
-async def test_answers_and_refusals_of_the_peer_come_as_they_are(console: Opened) -> None:
+async def test_responses_and_errors_of_the_peer_are_relayed_unchanged(console: RunningConsole) -> None:
     await console.sign_in()
     async with console.browser.post(f"{API}/halt", json={"reason": "x"}) as response:
         assert response.status == 200
@@ -104,7 +104,7 @@ async def test_answers_and_refusals_of_the_peer_come_as_they_are(console: Opened
         assert response.status == 404
 
 
-async def test_events_come_as_they_happen(console: Opened) -> None:
+async def test_events_come_as_they_happen(console: RunningConsole) -> None:
     await console.sign_in()
     async with console.browser.get(f"{API}/events") as response, asyncio.timeout(10):
         assert response.content_type == "text/event-stream"
@@ -113,11 +113,11 @@ async def test_events_come_as_they_happen(console: Opened) -> None:
         while not lines or not lines[-1].startswith(b"data:"):
             lines.append(await response.content.readline())
     assert b"node-2" in lines[-1]
-    place = next(line for line in reversed(lines) if line.startswith(b"id:"))[3:].strip().decode()
-    assert place.startswith(f"{console.peer.peer.applied_index}-")
+    event_id = next(line for line in reversed(lines) if line.startswith(b"id:"))[3:].strip().decode()
+    assert event_id.startswith(f"{console.peer.peer.applied_index}-")
 
 
-async def test_without_a_peer_it_says_so(console: Opened) -> None:
+async def test_an_unreachable_peer_is_reported(console: RunningConsole) -> None:
     await console.sign_in()
     await console.peer.server.stop()
     async with console.browser.get(f"{API}/status") as response:
@@ -127,10 +127,10 @@ async def test_without_a_peer_it_says_so(console: Opened) -> None:
         assert response.status == 200
 
 
-# ---- whom it refuses
+# ---- refused callers
 
 
-async def test_a_page_of_another_site_gets_nothing(console: Opened) -> None:
+async def test_a_page_of_another_site_is_refused(console: RunningConsole) -> None:
     await console.sign_in()
     for headers in (
         {"Origin": "https://evil.example"},
@@ -145,7 +145,7 @@ async def test_a_page_of_another_site_gets_nothing(console: Opened) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
-async def test_another_user_of_the_machine_gets_nothing_even_with_the_link(console: Opened) -> None:
+async def test_another_local_user_is_refused_even_with_the_link(console: RunningConsole) -> None:
     link = console.server.link()
     code = (
         "import http.client, sys\n"
@@ -155,7 +155,7 @@ async def test_another_user_of_the_machine_gets_nothing_even_with_the_link(conso
     )
     body = f'{{"link": "{link.partition("#link=")[2]}"}}'
     for user, status in ((65534, 403), (0, 200)):
-        done = await asyncio.to_thread(
+        result = await asyncio.to_thread(
             subprocess.run,
             ["/usr/bin/python3", "-c", code, console.server.address, body],
             user=user,
@@ -165,37 +165,37 @@ async def test_another_user_of_the_machine_gets_nothing_even_with_the_link(conso
             check=False,
             cwd="/",
         )
-        assert done.stdout.strip() == str(status), done.stderr
+        assert result.stdout.strip() == str(status), result.stderr
 
 
-def test_a_connection_that_its_program_has_closed_is_nobodys() -> None:
-    """The kernel lists it as root's, whose ever it was."""
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        client = socket.create_connection(listening.getsockname())
-        server, _ = listening.accept()
+def test_a_closed_connection_belongs_to_no_user() -> None:
+    """The kernel lists a closed connection as root's, regardless of its former owner."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        client = socket.create_connection(listener.getsockname())
+        server, _ = listener.accept()
         with client, server:
-            ends = client.getsockname(), server.getsockname()
-            assert is_same_user(*ends)
+            addresses = client.getsockname(), server.getsockname()
+            assert is_same_user(*addresses)
             client.close()
-            assert not is_same_user(*ends)
+            assert not is_same_user(*addresses)
 
 
-async def test_others_who_fill_the_port_do_not_end_the_streams_of_its_user(
-    console: Opened, monkeypatch: pytest.MonkeyPatch
+async def test_a_connection_flood_does_not_end_the_streams_of_the_user(
+    console: RunningConsole, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 8)
     await console.sign_in()
     host, _, port = console.server.address.rpartition(":")
     async with console.browser.get(f"{API}/events") as response, asyncio.timeout(30):
-        others = [await asyncio.open_connection(host, int(port)) for _ in range(24)]
+        flood_connections = [await asyncio.open_connection(host, int(port)) for _ in range(24)]
         console.peer.peer.write(commands.DrainNode("node-2", True))
         while b"node-2" not in (line := await response.content.readline()):
             assert line, "the stream has ended"
-    for _, writer in others:
+    for _, writer in flood_connections:
         writer.transport.abort()
 
 
-async def test_a_port_that_is_taken_is_told(console: Opened) -> None:
+async def test_a_port_in_use_is_reported(console: RunningConsole) -> None:
     host, _, port = console.server.address.rpartition(":")
     with pytest.raises(HostEnvironmentError, match="another program listens there"):
         async with ConsoleServer(Client()).serving(host, int(port)):

@@ -1,4 +1,4 @@
-"""The committed dashboards are what the source builds, and keep the rules."""
+"""Tests that the committed dashboards match their source and pass the lint rules."""
 
 from __future__ import annotations
 
@@ -24,135 +24,138 @@ def test_the_committed_json_is_what_the_source_builds() -> None:
 
 @pytest.mark.parametrize("rule", lint.RULES, ids=lambda rule: rule.__name__)
 @pytest.mark.parametrize("name", sorted(DOCUMENTS))
-def test_a_dashboard_keeps_the_rules(name: str, rule: lint.Rule) -> None:
+def test_a_dashboard_passes_the_lint_rules(name: str, rule: lint.Rule) -> None:
     assert list(rule(DOCUMENTS[name])) == []
 
 
 def test_links_to_runbooks_resolve() -> None:
     runbooks = Path(__file__).parents[3] / "docs" / "runbooks"
     for document in DOCUMENTS.values():
-        named = [link["url"].rpartition("/")[2] for link in document["links"] if link["title"] == "Runbooks"]
-        assert named
-        assert all((runbooks / name).is_file() for name in named)
+        runbook_names = [link["url"].rpartition("/")[2] for link in document["links"] if link["title"] == "Runbooks"]
+        assert runbook_names
+        assert all((runbooks / name).is_file() for name in runbook_names)
 
 
-def _without_source(document: Any) -> None:
+def _remove_datasource_variable(document: Any) -> None:
     document["templating"]["list"].pop(0)
 
 
-def _without_job(document: Any) -> None:
-    document["templating"]["list"] = [one for one in document["templating"]["list"] if one["name"] != "job"]
+def _remove_job_variable(document: Any) -> None:
+    document["templating"]["list"] = [
+        variable for variable in document["templating"]["list"] if variable["name"] != "job"
+    ]
 
 
-def _one_instance(document: Any) -> None:
-    next(one for one in document["templating"]["list"] if one["name"] == "instance")["multi"] = False
+def _allow_only_one_instance(document: Any) -> None:
+    next(variable for variable in document["templating"]["list"] if variable["name"] == "instance")["multi"] = False
 
 
-def _bad_variable(document: Any) -> None:
+def _break_variable_query(document: Any) -> None:
     document["templating"]["list"][1]["query"] = "label_values(rate(x[5m]), job)"
 
 
-def _not_reloaded(document: Any) -> None:
+def _disable_variable_reload(document: Any) -> None:
     document["templating"]["list"][1]["refresh"] = 1
 
 
-def _another_source(document: Any) -> None:
+def _hardcode_datasource(document: Any) -> None:
     next(lint.panels(document))["targets"][0]["datasource"]["uid"] = "prometheus-1"
 
 
-def _no_question(document: Any) -> None:
+def _remove_question_from_description(document: Any) -> None:
     next(lint.panels(document))["description"] = "Nodes."
 
 
-def _no_unit(document: Any) -> None:
+def _set_unknown_unit(document: Any) -> None:
     next(lint.panels(document))["fieldConfig"]["defaults"]["unit"] = "apples"
 
 
-def _no_query(document: Any) -> None:
+def _remove_queries(document: Any) -> None:
     next(lint.panels(document))["targets"] = []
 
 
-def _asks(text: str) -> Any:
-    def change(document: Any) -> None:
-        next(lint.panels(document))["targets"][0]["expr"] = text
+def _query_setter(expression: str) -> Any:
+    def set_query(document: Any) -> None:
+        next(lint.panels(document))["targets"][0]["expr"] = expression
 
-    return change
+    return set_query
 
 
-def _editable(document: Any) -> None:
+def _make_editable(document: Any) -> None:
     document["editable"] = True
 
 
-def _same_number(document: Any) -> None:
+def _duplicate_panel_id(document: Any) -> None:
     first, second, *_ = lint.panels(document)
     second["id"] = first["id"]
 
 
-def _same_place(document: Any) -> None:
+def _overlap_panels(document: Any) -> None:
     first, second, *_ = lint.panels(document)
     second["gridPos"] = first["gridPos"]
 
 
-def _narrow(document: Any) -> None:
+def _shrink_panel(document: Any) -> None:
     next(lint.panels(document))["gridPos"]["w"] = 2
 
 
-def _no_links(document: Any) -> None:
+def _remove_links(document: Any) -> None:
     document["links"] = []
 
 
-def _same_question(document: Any) -> None:
+def _duplicate_queries(document: Any) -> None:
     first, second, *_ = lint.panels(document)
     second["targets"] = copy.deepcopy(first["targets"])
 
 
-def _no_thresholds(document: Any) -> None:
+def _remove_thresholds(document: Any) -> None:
     next(lint.panels(document))["fieldConfig"]["defaults"]["thresholds"] = {}
 
 
-def _over_time(document: Any) -> None:
+def _use_range_query(document: Any) -> None:
     next(lint.panels(document))["targets"][0]["instant"] = False
 
 
-def _says_nothing(document: Any) -> None:
+def _remove_value_mappings(document: Any) -> None:
     del next(lint.panels(document))["fieldConfig"]["defaults"]["mappings"]
 
 
-def _nameless(document: Any) -> None:
+def _remove_annotation_title(document: Any) -> None:
     del document["annotations"]["list"][0]["titleFormat"]
 
 
 SCOPE = 'job=~"$job", instance=~"$instance"'
-BROKEN = {
-    lint.template_datasource: _without_source,
-    lint.template_job: _without_job,
-    lint.template_instance: _one_instance,
-    lint.template_label_promql: _bad_variable,
-    lint.template_on_time_change_reload: _not_reloaded,
-    lint.panel_datasource: _another_source,
-    lint.panel_title_description: _no_question,
-    lint.panel_units: _no_unit,
-    lint.panel_no_targets: _no_query,
-    lint.target_promql: _asks("sum("),
-    lint.target_rate_interval: _asks(f"rate(raftchaos_x_total{{{SCOPE}}}[5m])"),
-    lint.target_job: _asks('raftchaos_x{job="$job", instance=~"$instance"}'),
-    lint.target_instance: _asks('raftchaos_x{job=~"$job"}'),
-    lint.target_counter_agg: _asks(f"sum(raftchaos_x_total{{{SCOPE}}})"),
-    lint.uneditable: _editable,
-    lint.unique_numbers: _same_number,
-    lint.no_overlaps: _same_place,
-    lint.no_holes: _narrow,
-    lint.links_resolve: _no_links,
-    lint.no_question_twice: _same_question,
-    lint.legends: _no_thresholds,
-    lint.numbers_are_of_now: _over_time,
-    lint.emptiness_is_told: _says_nothing,
-    lint.marks_have_names: _nameless,
+VIOLATIONS = {
+    lint.template_datasource: _remove_datasource_variable,
+    lint.template_job: _remove_job_variable,
+    lint.template_instance: _allow_only_one_instance,
+    lint.template_label_promql: _break_variable_query,
+    lint.template_on_time_change_reload: _disable_variable_reload,
+    lint.panel_datasource: _hardcode_datasource,
+    lint.panel_title_description: _remove_question_from_description,
+    lint.panel_units: _set_unknown_unit,
+    lint.panel_no_targets: _remove_queries,
+    lint.target_promql: _query_setter("sum("),
+    lint.target_rate_interval: _query_setter(f"rate(raftchaos_x_total{{{SCOPE}}}[5m])"),
+    lint.target_job: _query_setter('raftchaos_x{job="$job", instance=~"$instance"}'),
+    lint.target_instance: _query_setter('raftchaos_x{job=~"$job"}'),
+    lint.target_counter_agg: _query_setter(f"sum(raftchaos_x_total{{{SCOPE}}})"),
+    lint.uneditable: _make_editable,
+    lint.unique_numbers: _duplicate_panel_id,
+    lint.no_overlaps: _overlap_panels,
+    lint.no_holes: _shrink_panel,
+    lint.links_resolve: _remove_links,
+    lint.no_question_twice: _duplicate_queries,
+    lint.legends: _remove_thresholds,
+    lint.numbers_are_of_now: _use_range_query,
+    lint.emptiness_is_told: _remove_value_mappings,
+    lint.marks_have_names: _remove_annotation_title,
 }
+"""For each lint rule, a function that changes a dashboard so that it violates the rule."""
 
 
 @pytest.mark.parametrize("rule", lint.RULES, ids=lambda rule: rule.__name__)
-def test_each_rule_finds_what_it_is_for(rule: lint.Rule) -> None:
+def test_each_rule_detects_its_violation(rule: lint.Rule) -> None:
     document = copy.deepcopy(DOCUMENTS["raftchaos-distributed.json"])
-    BROKEN[rule](document)
+    VIOLATIONS[rule](document)
     assert list(rule(document))

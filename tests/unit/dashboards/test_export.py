@@ -1,4 +1,4 @@
-"""What `raftchaos dashboards export` writes."""
+"""Tests of the files that `raftchaos dashboards export` writes."""
 
 from __future__ import annotations
 
@@ -16,18 +16,20 @@ from raftchaos.errors import UsageError
 PROJECT = Path(__file__).parents[3]
 
 
-def test_all_of_the_project_is_exported(tmp_path: Path) -> None:
-    written = {file.relative_to(tmp_path) for file in export(tmp_path)}
-    wanted = {file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "dashboards").glob("*.json")}
-    wanted |= {file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "provisioning").rglob("*.yaml")}
-    wanted |= {file.relative_to(PROJECT / "deploy") for file in (PROJECT / "deploy" / "prometheus").rglob("*.yml")}
-    assert written == wanted
-    for file in written:
+def test_all_dashboards_and_monitoring_files_are_exported(tmp_path: Path) -> None:
+    exported = {file.relative_to(tmp_path) for file in export(tmp_path)}
+    expected = {file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "dashboards").glob("*.json")}
+    expected |= {
+        file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "provisioning").rglob("*.yaml")
+    }
+    expected |= {file.relative_to(PROJECT / "deploy") for file in (PROJECT / "deploy" / "prometheus").rglob("*.yml")}
+    assert exported == expected
+    for file in exported:
         text = (tmp_path / file).read_text()
         assert json.loads(text) if file.suffix == ".json" else yaml.safe_load(text)
 
 
-def test_the_address_of_the_runbooks_is_the_users(tmp_path: Path) -> None:
+def test_the_runbook_url_is_configurable(tmp_path: Path) -> None:
     assert main(["dashboards", "export", str(tmp_path), "--runbooks", "https://wiki.example/runbooks/"]) == 0
     alerts = (tmp_path / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text()
     assert "runbook_url: https://wiki.example/runbooks/no-leader.md" in alerts
@@ -43,19 +45,19 @@ def test_an_address_that_would_break_the_files_is_refused(tmp_path: Path, addres
     assert not list(tmp_path.iterdir())
 
 
-def test_a_wheel_carries_all_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What setuptools, which builds it, takes from the package beside its modules."""
+def test_a_wheel_contains_all_bundled_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bundled files are among the package data that setuptools puts into a wheel."""
     monkeypatch.chdir(PROJECT)
-    built = Distribution({"name": "raftchaos"})
-    built.parse_config_files(["setup.cfg"], ignore_option_errors=True)
-    command = built.get_command_obj("build_py")
+    distribution = Distribution({"name": "raftchaos"})
+    distribution.parse_config_files(["setup.cfg"], ignore_option_errors=True)
+    command = distribution.get_command_obj("build_py")
     command.ensure_finalized()
     (files,) = (names for package, *_, names in command.data_files if package == "raftchaos.dashboards")
     assert sorted(files) == sorted(str(file.relative_to(BUNDLE_DIRECTORY)) for file in bundled_files())
 
 
-def test_what_is_exported_lives_beside_what_is_there() -> None:
-    """Whoever copies the files into a folder that is in use loses nothing, and a Grafana has one default only."""
+def test_exported_files_do_not_conflict_with_existing_ones() -> None:
+    """Copying the files into a folder that is in use overwrites nothing. Grafana allows only one default source."""
     assert all(file.name.startswith("raftchaos") for file in bundled_files())
     (file,) = (BUNDLE_DIRECTORY / "provisioning" / "datasources").iterdir()
     (source,) = yaml.safe_load(file.read_text())["datasources"]
@@ -63,14 +65,16 @@ def test_what_is_exported_lives_beside_what_is_there() -> None:
 
 
 def test_grafana_knows_how_often_the_peers_are_scraped() -> None:
-    """Else it takes every 15 s for granted, and rates over a minute or more."""
+    """Otherwise Grafana assumes 15 s, and computes rates over a minute or more."""
     (source,) = yaml.safe_load((PROJECT / "grafana/provisioning/datasources/raftchaos.yaml").read_text())["datasources"]
     for name in ("raftchaos.yml", "raftchaos-kubernetes.yml"):
-        scraped = yaml.safe_load((PROJECT / "deploy" / "prometheus" / name).read_text())["global"]["scrape_interval"]
-        assert source["jsonData"]["timeInterval"] == scraped
+        scrape_interval = yaml.safe_load((PROJECT / "deploy" / "prometheus" / name).read_text())["global"][
+            "scrape_interval"
+        ]
+        assert source["jsonData"]["timeInterval"] == scrape_interval
 
 
-def test_a_folder_that_cannot_be_written_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unwritable_folder_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "prometheus").write_text("in the way")
     assert main(["dashboards", "export", str(tmp_path)]) == 2
     assert "cannot be written" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""The Python quick start, as far as it needs no peer."""
+"""Tests of the parts of the Python quick start that need no peer."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.model.loader import parse_submission
 from raftchaos.subprocesses.local_peer import free_port
 
-STEADY = [{"name": "it works", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
+STEADY_STATE = [{"name": "it works", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
 
 
 def test_a_scenario_is_the_document_that_a_file_would_be() -> None:
     scenario = (
         OrchestratedScenario(
-            "test", mode="sequential", description="why", target_nodes={"names": ["node-1"]}, steady_state=STEADY
+            "test", mode="sequential", description="why", target_nodes={"names": ["node-1"]}, steady_state=STEADY_STATE
         )
         .add_step(ScenarioStep("slow", "latency", 5, {"latencyMs": 300}))
         .add_step(ScenarioStep("flaky", "flaky-service", delay_before_seconds=2, continue_on_failure=True))
@@ -37,17 +37,17 @@ async def test_before_its_start_a_coordinator_has_no_client() -> None:
     await DistributedCoordinator("node-1").stop()  # nothing to stop
 
 
-async def test_a_cluster_that_is_not_there() -> None:
+async def test_an_unreachable_cluster_is_reported() -> None:
     with pytest.raises(Unreachable):
         await DistributedCoordinator("node-1", address=f"127.0.0.1:{free_port()}").start()
 
 
-async def test_a_folder_that_cannot_be_used() -> None:
+async def test_an_unusable_directory_is_reported() -> None:
     with pytest.raises(HostEnvironmentError, match="/proc/nothing"):
         await DistributedCoordinator("node-1", directory="/proc/nothing").start()
 
 
-def test_the_public_names() -> None:
+def test_all_public_names_can_be_imported() -> None:
     for name in raftchaos.__all__:
         assert getattr(raftchaos, name)
     with pytest.raises(AttributeError):

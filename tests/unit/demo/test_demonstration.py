@@ -1,4 +1,4 @@
-"""The experiment of the demonstration, and how its outcome is judged and shown."""
+"""Tests of the demo's experiment, and of how its outcome is evaluated and displayed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.api.task_views import run, step, task
 NODES = ("node-1", "node-2", "node-3")
 
 
-def outcome(**more: Any) -> DemoOutcome:
+def outcome(**overrides: Any) -> DemoOutcome:
     fields: dict[str, Any] = {
         "problems": [],
         "first_task": task(verdict="failed"),
@@ -26,26 +26,26 @@ def outcome(**more: Any) -> DemoOutcome:
         "processes_left": [],
         "seconds": 33.0,
     }
-    return DemoOutcome(**{**fields, **more})
+    return DemoOutcome(**{**fields, **overrides})
 
 
 def test_the_experiment_is_a_valid_document() -> None:
     resolved = parse_submission(demo_experiment("http://127.0.0.1:9000/checkout"), "demo")
-    assert [one.name for one in resolved.steps] == [name for name, *_ in STEPS]
-    assert all(one.continue_on_failure for one in resolved.steps)
+    assert [resolved_step.name for resolved_step in resolved.steps] == [name for name, *_ in STEPS]
+    assert all(resolved_step.continue_on_failure for resolved_step in resolved.steps)
 
 
-def test_all_active() -> None:
-    def second(**more: Any) -> Any:
-        return task(steps=[step(), step(*(run(node=node, **more) for node in NODES))])
+def test_the_kill_step_is_active_when_all_its_runs_are() -> None:
+    def task_in_second_step(**overrides: Any) -> Any:
+        return task(steps=[step(), step(*(run(node=node, **overrides) for node in NODES))])
 
-    assert is_kill_step_active(second(), 3)
-    assert not is_kill_step_active(second(status="succeeded"), 3)
+    assert is_kill_step_active(task_in_second_step(), 3)
+    assert not is_kill_step_active(task_in_second_step(status="succeeded"), 3)
     assert not is_kill_step_active(None, 3)
 
 
 @pytest.mark.parametrize(
-    ("found", "code", "told"),
+    ("demo_outcome", "code", "expected"),
     [
         (outcome(), 0, "No fault left behind."),
         (outcome(problems=["a process"], processes_left=["a process"]), 1, "not as expected: a process"),
@@ -53,9 +53,13 @@ def test_all_active() -> None:
         (outcome(failover=Failover("node-1", "node-2", 0.05, None, 1.5)), 6, "A FAULT MAY BE LEFT BEHIND"),
     ],
 )
-def test_what_is_not_as_promised_is_told(
-    found: DemoOutcome, code: int, told: str, capsys: pytest.CaptureFixture[str]
+def test_the_outcome_determines_the_exit_code_and_the_summary(
+    demo_outcome: DemoOutcome, code: int, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    render(*outcome_parts(found))
-    shown = capsys.readouterr().out
-    assert (found.exit_code, told in shown, "was killed: 50 ms later node-2 took over" in shown) == (code, True, True)
+    render(*outcome_parts(demo_outcome))
+    text = capsys.readouterr().out
+    assert (demo_outcome.exit_code, expected in text, "was killed: 50 ms later node-2 took over" in text) == (
+        code,
+        True,
+        True,
+    )

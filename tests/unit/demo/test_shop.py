@@ -1,4 +1,4 @@
-"""The shop, really served on loopback."""
+"""Tests of the demo's shop, served on loopback."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from raftchaos.http_client import http_session
 from raftchaos.subprocesses.local_peer import free_port
 
 
-async def served(app: web.Application) -> AsyncIterator[str]:
-    """Serves an application; yields its address."""
+async def serve(app: web.Application) -> AsyncIterator[str]:
+    """Serve an application, and yield its address."""
     runner = web.AppRunner(app, shutdown_timeout=1)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0)
@@ -28,38 +28,38 @@ async def payments(tmp_path: Path) -> AsyncIterator[str]:
     database = tmp_path / "shop.sqlite"
     shop.create_database(database)
     shop.create_database(database)  # a second time changes nothing
-    async for address in served(shop.payments_app(database)):
+    async for address in serve(shop.payments_app(database)):
         yield address
 
 
 @pytest.fixture
 async def front(payments: str) -> AsyncIterator[str]:
-    async for address in served(shop.front_app([payments])):
+    async for address in serve(shop.front_app([payments])):
         yield address
 
 
 async def get(address: str, path: str) -> tuple[int, str]:
-    async with http_session() as session, session.get(f"http://{address}{path}") as answer:
-        return answer.status, await answer.text()
+    async with http_session() as session, session.get(f"http://{address}{path}") as response:
+        return response.status, await response.text()
 
 
 async def test_a_checkout_is_paid(front: str) -> None:
     assert await get(front, "/checkout?item=7") == (200, '{"paid": {"item": 7, "cents": 359}}')
 
 
-async def test_what_is_not_there(front: str, payments: str) -> None:
+async def test_unknown_and_malformed_items_are_refused(front: str, payments: str) -> None:
     assert (await get(front, "/checkout?item=100000"))[0] == 404
     assert (await get(payments, "/charge?item=x"))[0] == 400
 
 
-async def test_who_charges_later_needs_no_payments() -> None:
-    async for address in served(shop.front_app([f"127.0.0.1:{free_port()}"], charge_later=True)):
+async def test_deferred_charging_needs_no_payment_service() -> None:
+    async for address in serve(shop.front_app([f"127.0.0.1:{free_port()}"], charge_later=True)):
         assert await get(address, "/checkout?item=7") == (200, '{"item": "7", "paid": null}')
 
 
-async def test_one_failure_is_retried_and_two_are_told(payments: str) -> None:
-    nowhere = f"127.0.0.1:{free_port()}"
-    async for address in served(shop.front_app([nowhere, payments])):
+async def test_one_failure_is_retried_and_two_give_502(payments: str) -> None:
+    dead_address = f"127.0.0.1:{free_port()}"
+    async for address in serve(shop.front_app([dead_address, payments])):
         assert (await get(address, "/checkout?item=1"))[0] == 200
-    async for address in served(shop.front_app([nowhere])):
+    async for address in serve(shop.front_app([dead_address])):
         assert (await get(address, "/checkout?item=1"))[0] == 502

@@ -1,4 +1,4 @@
-"""What is generated from the product is what the product says."""
+"""Tests that the files that are generated from the product are up to date."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ GENERATED = generated()
 
 
 @pytest.mark.parametrize("path", GENERATED)
-def test_it_is_up_to_date(path: str) -> None:
+def test_a_generated_file_is_up_to_date(path: str) -> None:
     assert (ROOT / path).read_text() == GENERATED[path], "run: make pages"
 
 
-def test_every_fault_is_told_with_every_parameter() -> None:
+def test_every_fault_is_documented_with_every_parameter() -> None:
     for fault in FAULTS.values():
         section = GENERATED["docs/faults.md"].partition(f"\n## {fault.type}\n")[2].partition("\n## ")[0]
         assert fault.kind in section

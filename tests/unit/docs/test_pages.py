@@ -1,4 +1,4 @@
-"""README and documentation: links lead somewhere, experiments are valid, and commands and their options exist."""
+"""Tests of the README and the documentation: links resolve, experiments are valid, and commands exist."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ EXPERIMENTS = [
 
 
 def commands(page: str) -> list[str]:
-    """What follows `raftchaos` wherever a page tells to type it: in blocks of code, and within a line."""
-    blocks = re.findall(r"^(?: {4}|\w\$ )(?:.*?[ \"(])??(?<!-n )raftchaos (.+?)(?=  |[#|;)]|$)", page, re.MULTILINE)
-    within = re.findall(r"`(?:sudo |kubectl )?raftchaos ([^`|]+)`", page)
-    return [line for line in [*blocks, *within] if line != "…"]
+    """Return the arguments of every `raftchaos` command on a page, in code blocks and in inline code."""
+    in_blocks = re.findall(r"^(?: {4}|\w\$ )(?:.*?[ \"(])??(?<!-n )raftchaos (.+?)(?=  |[#|;)]|$)", page, re.MULTILINE)
+    inline = re.findall(r"`(?:sudo |kubectl )?raftchaos ([^`|]+)`", page)
+    return [line for line in [*in_blocks, *inline] if line != "…"]
 
 
 @pytest.mark.parametrize("experiment", EXPERIMENTS)
@@ -37,17 +37,17 @@ def test_an_experiment_is_valid(experiment: str) -> None:
 @pytest.mark.parametrize("name", PAGES)
 def test_commands_and_their_options_exist(name: str) -> None:
     for line in commands(PAGES[name]):
-        words = shlex.split(line.replace("'", "").replace('"', ""))
+        arguments = shlex.split(line.replace("'", "").replace('"', ""))
         command: click.Command = cli
-        while isinstance(command, click.Group) and words and not words[0].startswith("-"):
-            found = command.get_command(click.Context(command), words.pop(0))
-            assert found is not None, line
-            command = found
-        command.make_parser(click.Context(command)).parse_args(words)  # raises if an option does not exist
+        while isinstance(command, click.Group) and arguments and not arguments[0].startswith("-"):
+            subcommand = command.get_command(click.Context(command), arguments.pop(0))
+            assert subcommand is not None, line
+            command = subcommand
+        command.make_parser(click.Context(command)).parse_args(arguments)  # raises if an option does not exist
 
 
-def test_links_of_the_readme_lead_somewhere() -> None:
-    """`make docs` looks at those of all other pages."""
+def test_links_of_the_readme_resolve() -> None:
+    """`make docs` checks the links of all other pages."""
     links = re.findall(r"\]\(([^)#]+)", README.read_text())
     assert links
     assert [link for link in links if not (ROOT / link).exists()] == []

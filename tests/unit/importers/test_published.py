@@ -1,4 +1,4 @@
-"""Documents with the fields that published ones have, each with what becomes of it."""
+"""Tests that import documents with the fields of published ones, and compare a summary of the results."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _FOLDER = Path(__file__).with_name("published")
 
 
 def _summary(text: str) -> list[str]:
-    """A line for each experiment, with its faults and probes, and then how many remarks say what was lost."""
-    found = import_and_validate(text)
+    """Return a line for each experiment with its faults and probes, followed by the number of loss remarks."""
+    result = import_and_validate(text)
     lines = []
-    for document in found.documents:
+    for document in result.documents:
         spec = document.get("spec", {})
         steps = [
             step.get("scenario") or "+".join(fault["type"] for fault in step["faults"])
@@ -24,8 +24,8 @@ def _summary(text: str) -> list[str]:
         probes = [probe["type"] for probe in spec.get("steadyState", [])]
         name = document.get("metadata", {}).get("name", "proxies")
         lines.append(f"{name}: {', '.join(steps)}" + (f"; probes: {', '.join(probes)}" if probes else ""))
-    lost = len(found.remarks.lost)
-    return [*(lines or ["nothing"]), *([f"  lost: {lost}"] if lost else [])]
+    loss_count = len(result.remarks.lost)
+    return [*(lines or ["nothing"]), *([f"  lost: {loss_count}"] if loss_count else [])]
 
 
 @pytest.mark.parametrize("tool", ["chaos-mesh", "mockforge", "toxiproxy"])

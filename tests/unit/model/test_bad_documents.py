@@ -1,4 +1,7 @@
-"""Every kind of bad input: refused, never with a traceback, always with file, path, line, what was found and expected."""
+"""Tests that every kind of invalid document is refused without a traceback.
+
+Each problem names the file, the path, the line, what was found and what was expected.
+"""
 
 # ruff: noqa: E501 - a case is a line
 
@@ -18,7 +21,8 @@ from raftchaos.model.schema.errors import closest_match
 from tests.support.documents import resolve_experiment
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\n"
-STEP = "spec:\n  steps:\n    - name: one\n      scenario: latency\n"  # its further fields stand on line 8
+# Further fields of the step are on line 8.
+STEP = "spec:\n  steps:\n    - name: one\n      scenario: latency\n"
 SCENARIO = "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: slow}\n"
 
 
@@ -906,27 +910,31 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
 
 @pytest.fixture(params=["C", "Python"])
 def either_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The parser in C and the one that is used where there is none."""
+    """Run a test with the C parser, and with the Python parser that is its fallback."""
     if request.param == "Python":
         monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
 
 
 @pytest.mark.usefixtures("either_parser")
 @pytest.mark.parametrize(
-    ("text", "path", "line", "code", "part", "suggestion"), [c[1:] for c in CASES], ids=[c[0] for c in CASES]
+    ("text", "path", "line", "code", "part", "suggestion"),
+    [case[1:] for case in CASES],
+    ids=[case[0] for case in CASES],
 )
-def test_is_refused_with_its_place(
+def test_an_invalid_document_is_refused_with_its_location(
     text: str | bytes, path: str, line: int, code: str, part: str, suggestion: str | None
 ) -> None:
     problems = problems_of(text)
-    matching = [p for p in problems if p["path"] == path and p["line"] == line]
-    assert matching, problems
-    told = [p for p in matching if part in f"found {p['found']}, expected {p['expected']}"]
-    assert told, matching
-    assert (told[0]["code"], told[0]["suggestion"]) == (code, suggestion)
+    at_location = [problem for problem in problems if problem["path"] == path and problem["line"] == line]
+    assert at_location, problems
+    with_text = [
+        problem for problem in at_location if part in f"found {problem['found']}, expected {problem['expected']}"
+    ]
+    assert with_text, at_location
+    assert (with_text[0]["code"], with_text[0]["suggestion"]) == (code, suggestion)
 
 
-def test_an_assertion_is_about_a_probe_of_the_steady_state() -> None:
+def test_an_assertion_must_name_a_steady_state_probe() -> None:
     spec = "  steadyState: [{name: answers, type: tcp, parameters: {address: 'a:1'}}]\n"
     (problem,) = problems_of(HEAD + STEP + spec + "  assertions: [{probe: answer, holdsForShare: 0.9}]")
     assert problem["path"] == "spec.assertions[0].probe"
@@ -949,7 +957,7 @@ def test_an_assertion_is_about_a_probe_of_the_steady_state() -> None:
         ("{meanSecondsBetween: 60, window: 25-26}", "schedule", "a valid schedule"),
     ],
 )
-def test_a_schedule_that_cannot_be_read(schedule: str, path: str, expected: str) -> None:
+def test_an_invalid_schedule_is_refused(schedule: str, path: str, expected: str) -> None:
     (problem,) = problems_of(HEAD + STEP + f"  schedule: {schedule}")
     assert problem["path"] == f"spec.{path}"
     assert expected in str(problem["expected"])
@@ -961,19 +969,19 @@ def test_the_labels_of_a_resource_change_nothing() -> None:
     assert resolve_experiment(labelled) == resolve_experiment(HEAD + STEP)
 
 
-def test_unbuilt_fields_are_taken_with_their_defaults() -> None:
+def test_optional_fields_accept_their_explicit_defaults() -> None:
     defaults = "variables: {}, hooks: [], assertions: [], schedule: null, concurrencyPolicy: Forbid"
     load_documents(HEAD + f"spec: {{steps: [{{name: a, scenario: latency, when: null}}], {defaults}}}", "test.yaml")
 
 
-def test_all_problems_are_told_at_once_in_the_order_of_the_lines() -> None:
+def test_all_problems_are_reported_at_once_in_line_order() -> None:
     text = (
         HEAD
         + "spec:\n  coordinationMode: x\n  steps:\n    - {name: a, scenario: nope, durationSeconds: -1}\n"
         + "    - {name: a, scenario: latency, parameters: {wrong: 1, jitterMs: x}}\n  hooks: [1]\n---\nkind: Nope\n"
     )
     problems = problems_of(text)
-    assert [(p["line"], p["path"]) for p in problems] == [
+    assert [(problem["line"], problem["path"]) for problem in problems] == [
         (5, "spec.coordinationMode"),
         (7, "spec.steps[0].durationSeconds"),
         (7, "spec.steps[0].scenario"),
@@ -986,20 +994,20 @@ def test_all_problems_are_told_at_once_in_the_order_of_the_lines() -> None:
     ]
 
 
-def test_what_stands_before_a_syntax_error_is_checked_too() -> None:
+def test_documents_before_a_syntax_error_are_checked_too() -> None:
     problems = problems_of(HEAD + STEP + "  seed: -1\n---\n}")
-    assert [(p["line"], p["path"]) for p in problems] == [(8, "spec.seed"), (10, "(document)")]
+    assert [(problem["line"], problem["path"]) for problem in problems] == [(8, "spec.seed"), (10, "(document)")]
 
 
 def test_an_alias_bomb_is_not_expanded() -> None:
     bomb = "a: &a [x, x, x, x, x, x, x, x, x]\n"
-    for before, name in zip("abcdefgh", "bcdefghi", strict=True):
-        bomb += f"{name}: &{name} [{', '.join(['*' + before] * 9)}]\n"
+    for previous, name in zip("abcdefgh", "bcdefghi", strict=True):
+        bomb += f"{name}: &{name} [{', '.join(['*' + previous] * 9)}]\n"
     problems = problems_of(bomb + HEAD + STEP)
-    assert {"the anchor &a", "the alias *a"} <= {p["found"] for p in problems}
+    assert {"the anchor &a", "the alias *a"} <= {problem["found"] for problem in problems}
 
 
-def test_an_alias_is_told_once_and_nothing_about_what_it_would_have_been() -> None:
+def test_an_alias_is_reported_once_without_follow_up_problems() -> None:
     (problem, alias) = problems_of(HEAD + STEP + "      durationSeconds: &d 5\n      delayBeforeSeconds: *d\n")
     assert problem["found"] == "the anchor &d"
     assert (alias["line"], alias["path"]) == (9, "spec.steps[0].delayBeforeSeconds")
@@ -1007,10 +1015,10 @@ def test_an_alias_is_told_once_and_nothing_about_what_it_would_have_been() -> No
 
 def test_a_merge_key_is_refused() -> None:
     problems = problems_of("base: &b {}\n" + HEAD + STEP + "      <<: *b\n")
-    assert (9, "the alias *b") in {(p["line"], p["found"]) for p in problems}
+    assert (9, "the alias *b") in {(problem["line"], problem["found"]) for problem in problems}
 
 
-def test_a_file_of_nothing_but_typos_is_cut_short() -> None:
+def test_the_list_of_problems_is_truncated() -> None:
     text = HEAD + STEP + "      parameters:\n" + "".join(f"        latencyM{i}: 1\n" for i in range(10_000))
     with pytest.raises(InvalidDocument) as caught:
         load_documents(text, "test.yaml")
@@ -1020,7 +1028,7 @@ def test_a_file_of_nothing_but_typos_is_cut_short() -> None:
     assert len(caught.value.message) < 20_000
 
 
-def test_a_message_holds_nothing_that_a_terminal_obeys() -> None:
+def test_a_message_contains_no_control_characters() -> None:
     with pytest.raises(InvalidDocument) as caught:
         load_documents(HEAD + STEP + '      "\\e[31m\\u202e": "\\e[0m"\n      scenari: "\\x9b"', "test\x1b.yaml")
     assert all(line.isprintable() for line in caught.value.message.splitlines())
@@ -1034,12 +1042,12 @@ def test_size_is_refused_before_anything_is_read() -> None:
         load_documents("é" * (limits.MAX_DOCUMENT_BYTES // 2 + 1), "a.yaml")  # few characters, too many bytes
 
 
-def test_problems_of_several_files_are_told_together() -> None:
+def test_problems_of_several_files_are_reported_together() -> None:
     with pytest.raises(InvalidDocument) as caught:
         load_files(
             [("b.yaml", HEAD + STEP + "  seed: -1"), ("a.yaml", SCENARIO + "spec: {faults: []}"), ("c.yaml", "")]
         )
-    assert [(p["file"], p["line"]) for p in caught.value.details["problems"]] == [
+    assert [(problem["file"], problem["line"]) for problem in caught.value.details["problems"]] == [
         ("b.yaml", 8),
         ("a.yaml", 4),
         ("c.yaml", 1),
@@ -1058,27 +1066,31 @@ def test_the_error_carries_exit_code_and_status() -> None:
 
 
 @pytest.mark.parametrize("type_", FAULTS)
-def test_a_parameter_with_nothing_after_it_is_refused_where_it_stands(type_: str) -> None:
-    """`hosts:` alone would else cut off every host."""
+def test_a_null_parameter_is_refused_with_its_location(type_: str) -> None:
+    """Otherwise `hosts:` without a value would cut off every host."""
     step = HEAD + f"spec:\n  steps:\n    - name: one\n      scenario: {type_}\n      parameters:\n"
     example = FAULTS[type_].example
     for name in FAULTS[type_].parameters.field_names():
-        given = {key: value for key, value in example.items() if key != name}
-        text = step + f"        {name}:\n" + "".join(f"        {key}: {json.dumps(given[key])}\n" for key in given)
-        found = problems_of(text)
+        other_parameters = {key: value for key, value in example.items() if key != name}
+        text = (
+            step
+            + f"        {name}:\n"
+            + "".join(f"        {key}: {json.dumps(other_parameters[key])}\n" for key in other_parameters)
+        )
+        problems = problems_of(text)
         assert (9, f"spec.steps[0].parameters.{name}", "nothing (null)") in {
-            (problem["line"], problem["path"], problem["found"]) for problem in found
+            (problem["line"], problem["path"], problem["found"]) for problem in problems
         }
 
 
 @pytest.mark.parametrize("field", ["targetNodes: {names: }", "safety: {maxNodes: }"])
-def test_a_limit_with_nothing_after_it_is_refused(field: str) -> None:
+def test_a_null_limit_is_refused(field: str) -> None:
     (problem,) = problems_of(HEAD + STEP + f"  {field}\n")
     assert (problem["line"], problem["found"]) == (8, "nothing (null)")
 
 
-def test_only_the_first_of_many_words_are_compared() -> None:
-    """Whoever asks for a task that does not exist must not hold up a peer that has thousands."""
+def test_fuzzy_matching_considers_only_the_first_candidates() -> None:
+    """A request for a task that does not exist must not stall a peer that has thousands of tasks."""
     others = [str(number) for number in range(2_000)]
     assert closest_match("shopp", ["shop", *others]) == "shop"
     assert closest_match("shopp", [*others, "shop"]) is None

@@ -1,6 +1,4 @@
-"""Good documents: what they mean, what their defaults are, and that nothing is lost on the way to a cluster."""
-
-# ruff: noqa: E501 - a case is a line
+"""Tests of valid documents: their meaning, their defaults, and that nothing is lost on the way to a cluster."""
 
 from __future__ import annotations
 
@@ -66,7 +64,7 @@ def test_the_shortest_spec_means_all_nodes_all_proxies_100_ms_60_seconds() -> No
     assert resolved.seed == seed_of_name("shortest") == 3894701509050598
 
 
-def test_every_field_at_work_arrives() -> None:
+def test_every_field_reaches_the_resolved_orchestration() -> None:
     resolved = parse_submission(
         orchestration(
             description="d",
@@ -123,13 +121,13 @@ def test_every_field_at_work_arrives() -> None:
                 "continueOnFailure": True,
                 "retries": 4,
                 "backoffSeconds": 1.0,
-                "disarm": [],
+                "disarmedSafetyNets": [],
                 "stage": None,
                 "podRules": [],
                 "pods": [],
                 "when": None,
                 "retarget": False,
-                "mandate": None,
+                "impersonation": None,
             }
         ],
         "limits": {"maxNodes": 2, "maxPercent": 50},
@@ -151,10 +149,15 @@ def test_every_field_at_work_arrives() -> None:
     }
 
 
-def test_a_limit_of_health_is_good_for_short_steps_too() -> None:
-    """It judges the service before them, if there is no time for three readings in a row."""
-    short = {"name": "slow", "scenario": "latency", "durationSeconds": 3, "parameters": {"proxy": "p", "latencyMs": 1}}
-    resolved = parse_submission(orchestration(steps=[short], safety={"abortOnHealthBelow": 40}), "request")
+def test_a_health_limit_is_accepted_for_short_steps() -> None:
+    """If a step is too short for three samples in a row, the probe still checks the service before the step."""
+    short_step = {
+        "name": "slow",
+        "scenario": "latency",
+        "durationSeconds": 3,
+        "parameters": {"proxy": "p", "latencyMs": 1},
+    }
+    resolved = parse_submission(orchestration(steps=[short_step], safety={"abortOnHealthBelow": 40}), "request")
     assert [probe.name for probe in resolved.steady_state] == ["health"]
 
 
@@ -214,7 +217,7 @@ def test_bytes_with_a_byte_order_mark_and_several_documents() -> None:
     assert documents[1].origin.line(("spec", "faults", 1)) == 16
 
 
-def test_a_step_lays_its_parameters_over_those_of_each_fault_that_knows_them() -> None:
+def test_step_parameters_override_those_of_each_fault_that_has_them() -> None:
     text = MINIMAL_DOCUMENT.replace(
         "scenario: latency", "scenario: slow-backend, parameters: {proxy: [a, b], latencyMs: 5, probability: 0.25}"
     )
@@ -226,14 +229,14 @@ def test_a_step_lays_its_parameters_over_those_of_each_fault_that_knows_them() -
     assert latency["proxy"] == error["proxy"] == ["a", "b"]
 
 
-def test_faults_together_mean_the_processes_of_pods_as_each_alone_does() -> None:
+def test_combined_faults_target_the_processes_of_pods_like_single_ones() -> None:
     faults = [{"type": "cpu_load"}, {"type": "process_pause"}]
-    both = {"name": "both", "faults": faults, "targetPods": {"selector": {"app": "web"}}}
-    [step] = parse_submission(orchestration(steps=[both]), "").steps
+    combined_step = {"name": "both", "faults": faults, "targetPods": {"selector": {"app": "web"}}}
+    [step] = parse_submission(orchestration(steps=[combined_step]), "").steps
     assert step.faults[1].parameters["name"] == "*"
 
 
-def test_a_step_may_give_the_status_in_the_other_way() -> None:
+def test_status_codes_of_a_step_replace_the_status_code_of_a_scenario() -> None:
     text = MINIMAL_DOCUMENT.replace(
         "scenario: latency", "scenario: slow-backend, parameters: {statusCodes: [502, 504]}"
     )
@@ -244,28 +247,31 @@ def test_a_step_may_give_the_status_in_the_other_way() -> None:
 
 
 def test_scenarios_of_other_files_are_found_and_take_the_place_of_built_in_ones() -> None:
-    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-network")
-    assert resolve_experiment(use).steps[0].faults[0].parameters["latencyMs"] == 300
-    own = SCENARIO.replace("slow-backend", "slow-network").replace("300", "1")
-    (resolved,) = resolve(load_files([("a.yaml", use), ("b.yaml", own)]))
+    experiment = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-network")
+    assert resolve_experiment(experiment).steps[0].faults[0].parameters["latencyMs"] == 300
+    custom_scenario = SCENARIO.replace("slow-backend", "slow-network").replace("300", "1")
+    (resolved,) = resolve(load_files([("a.yaml", experiment), ("b.yaml", custom_scenario)]))
     assert resolved.steps[0].faults[0].parameters["latencyMs"] == 1
 
 
-def test_resolving_without_the_scenario_tells_that_it_is_missing() -> None:
-    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
-    documents = load_files([("a.yaml", use), ("b.yaml", SCENARIO)])
-    with pytest.raises(InvalidDocument, match=r"a\.yaml:5: spec\.steps\[0\]\.scenario: found the unknown scenario"):
+def test_resolving_without_the_scenario_reports_it_as_missing() -> None:
+    experiment = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
+    documents = load_files([("a.yaml", experiment), ("b.yaml", SCENARIO)])
+    with pytest.raises(InvalidDocument) as caught:
         resolve(documents[:1])
+    (problem,) = caught.value.details["problems"]
+    assert (problem["file"], problem["line"], problem["path"]) == ("a.yaml", 5, "spec.steps[0].scenario")
+    assert problem["code"] == "unknown-reference"
 
 
 def test_a_submission_carries_the_scenarios_it_uses_and_resolves_to_the_same() -> None:
-    use = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
+    experiment = MINIMAL_DOCUMENT.replace("scenario: latency", "scenario: slow-backend")
     unused = SCENARIO.replace("slow-backend", "unused")
-    documents = load_documents("---\n".join([use, SCENARIO, unused]), "a.yaml")
-    used = referenced_documents(documents[0], documents)
-    assert [scenario.name for scenario in used] == ["slow-backend"]
-    sent = json.loads(json.dumps([documents[0].data, *(scenario.data for scenario in used)]))
-    assert parse_submission(sent[0], "request", sent[1:]) == resolve(documents)[0]
+    documents = load_documents("---\n".join([experiment, SCENARIO, unused]), "a.yaml")
+    referenced = referenced_documents(documents[0], documents)
+    assert [scenario.name for scenario in referenced] == ["slow-backend"]
+    submitted = json.loads(json.dumps([documents[0].data, *(scenario.data for scenario in referenced)]))
+    assert parse_submission(submitted[0], "request", submitted[1:]) == resolve(documents)[0]
 
 
 @pytest.mark.parametrize(
@@ -293,10 +299,10 @@ def test_a_submission_carries_the_scenarios_it_uses_and_resolves_to_the_same() -
         (yaml.safe_load(SCENARIO), "kind", "ChaosOrchestration"),
     ],
 )
-def test_bad_data_is_told_with_paths_and_without_lines(data: object, path: str, part: str) -> None:
+def test_invalid_data_is_reported_with_paths_and_without_lines(data: object, path: str, part: str) -> None:
     with pytest.raises(InvalidDocument) as caught:
         parse_submission(data, "request")
-    (problem, *_) = [p for p in caught.value.details["problems"] if p["path"] == path]
+    (problem, *_) = [candidate for candidate in caught.value.details["problems"] if candidate["path"] == path]
     assert problem["line"] is None
     assert part in f"found {problem['found']}, expected {problem['expected']}"
     assert f"request: {path}: found" in caught.value.message
@@ -313,8 +319,10 @@ def test_data_that_nests_deeper_than_python_does_is_refused() -> None:
 def test_data_needs_the_scenarios_that_it_names() -> None:
     data = orchestration(steps=[{"name": "a", "scenario": "slow-backend"}])
     assert parse_submission(data, "request", [yaml.safe_load(SCENARIO)]).steps[0].faults
-    with pytest.raises(InvalidDocument, match="the unknown scenario"):
+    with pytest.raises(InvalidDocument) as caught:
         parse_submission(data, "request")
+    (problem,) = caught.value.details["problems"]
+    assert (problem["path"], problem["code"]) == ("spec.steps[0].scenario", "unknown-reference")
 
 
 NAMES = st.from_regex(r"[a-z0-9]([-a-z0-9]{0,10}[a-z0-9])?", fullmatch=True)
@@ -335,7 +343,7 @@ FAULT = st.one_of(
 
 @st.composite
 def orchestrations(draw: st.DrawFn) -> dict[str, Any]:
-    """Valid documents with every field that is at work."""
+    """Generate valid documents with varying steps, targets, modes and seeds."""
     steps = []
     for number in range(draw(st.integers(1, 4))):
         scenario, parameters = draw(FAULT)
@@ -365,7 +373,7 @@ def orchestrations(draw: st.DrawFn) -> dict[str, Any]:
 
 
 @given(orchestrations())
-def test_what_is_resolved_survives_json_and_yaml(data: dict[str, Any]) -> None:
+def test_a_resolved_orchestration_survives_json_and_yaml(data: dict[str, Any]) -> None:
     resolved = parse_submission(data, "request")
     assert from_plain(json.loads(json.dumps(to_plain(resolved))), ResolvedOrchestration) == resolved
     text = json.dumps(data, ensure_ascii=False, indent=1)  # JSON is YAML
@@ -373,7 +381,7 @@ def test_what_is_resolved_survives_json_and_yaml(data: dict[str, Any]) -> None:
 
 
 @given(st.binary(max_size=200) | st.text(max_size=200))
-def test_no_input_does_anything_but_be_refused(text: bytes | str) -> None:
+def test_arbitrary_text_is_refused_without_a_crash(text: bytes | str) -> None:
     with pytest.raises(InvalidDocument):
         load_documents(text, "a.yaml")
 
@@ -393,7 +401,7 @@ JSON = st.recursive(
 
 
 @given(JSON, st.sampled_from(["ChaosOrchestration", "ChaosScenario"]))
-def test_no_data_does_anything_but_be_refused(spec: Any, kind: str) -> None:
+def test_arbitrary_data_is_accepted_or_refused_without_a_crash(spec: Any, kind: str) -> None:
     data = {"apiVersion": "raftchaos.io/v1", "kind": kind, "metadata": {"name": "a"}, "spec": spec}
     try:
         if kind == "ChaosScenario":
@@ -408,8 +416,8 @@ def test_no_data_does_anything_but_be_refused(spec: Any, kind: str) -> None:
 
 
 NAN = float("nan")
-GOOD = to_plain(resolve_experiment(MINIMAL_DOCUMENT))
-STEP = GOOD["steps"][0]
+VALID_PLAIN = to_plain(resolve_experiment(MINIMAL_DOCUMENT))
+STEP = VALID_PLAIN["steps"][0]
 
 
 @pytest.mark.parametrize(
@@ -438,7 +446,7 @@ STEP = GOOD["steps"][0]
         {"surprise": 1},
     ],
 )
-def test_what_makes_no_sense_cannot_be_read(changes: dict[str, Any]) -> None:
-    assert unpack(msgpack.packb(GOOD), ResolvedOrchestration) == resolve_experiment(MINIMAL_DOCUMENT)
+def test_an_invalid_stored_orchestration_cannot_be_unpacked(changes: dict[str, Any]) -> None:
+    assert unpack(msgpack.packb(VALID_PLAIN), ResolvedOrchestration) == resolve_experiment(MINIMAL_DOCUMENT)
     with pytest.raises(ValueError):
-        unpack(msgpack.packb({**GOOD, **changes}), ResolvedOrchestration)
+        unpack(msgpack.packb({**VALID_PLAIN, **changes}), ResolvedOrchestration)

@@ -1,4 +1,4 @@
-"""The examples of docs/experiments.md are experiments."""
+"""Tests that the examples in docs/experiments.md are valid experiments."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ def test_each_example_is_an_experiment(example: str) -> None:
     assert resolve(load_documents(example, "example.yaml"))
 
 
-def test_the_faults_of_a_step_are_on_together() -> None:
-    both, *_ = resolve(load_documents(next(text for text in EXAMPLES if "faults:" in text), "example.yaml"))
-    first, _ = both.steps
-    assert [(fault.type, fault.parameters["probability"]) for fault in first.faults] == [
+def test_the_faults_of_a_step_are_active_together() -> None:
+    experiment, *_ = resolve(load_documents(next(text for text in EXAMPLES if "faults:" in text), "example.yaml"))
+    first_step, _ = experiment.steps
+    assert [(fault.type, fault.parameters["probability"]) for fault in first_step.faults] == [
         ("latency", 1.0),
         ("http_error", 0.1),
     ]
-    assert first.scenario == "latency, http_error"
+    assert first_step.scenario == "latency, http_error"

@@ -1,4 +1,4 @@
-"""`spec.explore`: what it resolves to, and what is refused."""
+"""Tests of `spec.explore`: what it resolves to, and what is refused."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration
 from raftchaos.records.record import from_plain, pack, unpack
 
 LOAD = [{"name": "shoppers", "url": "http://shop/", "requestsPerSecond": 10}]
-FAST = {"errorShareBelow": 0.03, "latency": {"belowMs": 800}}
-AROUND = (ProbePhase.BEFORE, ProbePhase.AFTER)
-ALWAYS = tuple(ProbePhase)
+EXPECTATION = {"errorShareBelow": 0.03, "latency": {"belowMs": 800}}
+BEFORE_AND_AFTER = (ProbePhase.BEFORE, ProbePhase.AFTER)
+ALL_PHASES = tuple(ProbePhase)
 
 
-def resolved(explore: dict[str, Any] | None = None, **spec: Any) -> ResolvedOrchestration:
+def resolve_search(explore: dict[str, Any] | None = None, **spec: Any) -> ResolvedOrchestration:
     spec = {"explore": {"entry": "shop", "proxies": ["stock", "redis"], **(explore or {})}, **spec}
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
     return parse_submission(document, "x.yaml")
 
 
-def explored(explore: dict[str, Any] | None = None, **spec: Any) -> Exploration:
-    found = resolved(explore, **spec).explore
-    assert found is not None
-    return found
+def resolve_exploration(explore: dict[str, Any] | None = None, **spec: Any) -> Exploration:
+    exploration = resolve_search(explore, **spec).explore
+    assert exploration is not None
+    return exploration
 
 
 def traffic(expect: dict[str, Any], **parameters: str) -> dict[str, Any]:
@@ -44,11 +44,13 @@ def fault(type_: str, **parameters: Any) -> dict[str, Any]:
     return {"name": "bad", "type": type_, "parameters": parameters}
 
 
-def test_an_entry_and_its_proxies_are_a_whole_search() -> None:
-    found = resolved({"everybody": ["redis"], "known": [["redis.slow", "stock.down"]]})
-    search, [step], [probe] = found.explore, found.steps, found.steady_state
+def test_an_entry_and_its_proxies_define_a_complete_search() -> None:
+    experiment = resolve_search({"everybody": ["redis"], "known": [["redis.slow", "stock.down"]]})
+    search = experiment.explore
+    [step] = experiment.steps
+    [probe] = experiment.steady_state
     assert search is not None
-    assert [(str(one), one.type, one.everybody) for one in search.candidates] == [
+    assert [(str(candidate), candidate.type, candidate.everybody) for candidate in search.candidates] == [
         ("stock down", "http_error", False),
         ("stock slow", "latency", False),
         ("redis down", "reset_peer", True),
@@ -56,61 +58,71 @@ def test_an_entry_and_its_proxies_are_a_whole_search() -> None:
     ]
     assert (search.known, search.customers_share, search.error_share, search.late_ms) == (((0, 3),), 0.05, 0.01, None)
     assert from_plain(step.faults[0].parameters["exploration"], Exploration) == search
-    assert (probe.type, probe.parameters, probe.during) == ("traffic", {"proxy": "shop"}, ALWAYS)
-    assert unpack(found.packed, ResolvedOrchestration).digest == found.digest
+    assert (probe.type, probe.parameters, probe.during) == ("traffic", {"proxy": "shop"}, ALL_PHASES)
+    assert unpack(experiment.packed, ResolvedOrchestration).digest == experiment.digest
 
 
 def test_a_fault_may_be_for_some_proxies() -> None:
     faults = [{**fault("redis_error"), "proxies": ["redis"]}, {"name": "slow", "type": "latency"}]
-    found = explored({"everybody": ["redis"], "faults": faults})
-    assert [*map(str, found.candidates)] == ["stock slow", "redis bad", "redis slow"]
+    exploration = resolve_exploration({"everybody": ["redis"], "faults": faults})
+    assert [*map(str, exploration.candidates)] == ["stock slow", "redis bad", "redis slow"]
 
 
 @pytest.mark.parametrize(
     ("spec", "share", "late_ms", "during"),
     [
-        ({"steadyState": [traffic(FAST, proxy="shop")]}, 0.05, 800, [ALWAYS]),
-        ({"steadyState": [traffic(FAST)]}, 0.05, 800, [AROUND, ALWAYS]),
-        ({"steadyState": [traffic(FAST, proxy="stock")]}, 0.05, None, [AROUND, ALWAYS]),
-        ({"steadyState": [traffic({"requestsPerSecondAbove": 5}, proxy="shop")]}, 0.05, None, [AROUND, ALWAYS]),
-        ({"load": LOAD}, 1, None, [AROUND]),
-        ({"load": LOAD, "steadyState": [traffic(FAST, load="shoppers")]}, 1, 800, [AROUND, AROUND]),
+        ({"steadyState": [traffic(EXPECTATION, proxy="shop")]}, 0.05, 800, [ALL_PHASES]),
+        ({"steadyState": [traffic(EXPECTATION)]}, 0.05, 800, [BEFORE_AND_AFTER, ALL_PHASES]),
+        ({"steadyState": [traffic(EXPECTATION, proxy="stock")]}, 0.05, None, [BEFORE_AND_AFTER, ALL_PHASES]),
         (
-            {"load": LOAD, "steadyState": [traffic(FAST, load="shoppers")], "safety": {"customersPercent": 50}},
+            {"steadyState": [traffic({"requestsPerSecondAbove": 5}, proxy="shop")]},
+            0.05,
+            None,
+            [BEFORE_AND_AFTER, ALL_PHASES],
+        ),
+        ({"load": LOAD}, 1, None, [BEFORE_AND_AFTER]),
+        (
+            {"load": LOAD, "steadyState": [traffic(EXPECTATION, load="shoppers")]},
+            1,
+            800,
+            [BEFORE_AND_AFTER, BEFORE_AND_AFTER],
+        ),
+        (
+            {"load": LOAD, "steadyState": [traffic(EXPECTATION, load="shoppers")], "safety": {"customersPercent": 50}},
             0.5,
             800,
-            [AROUND, ALWAYS],
+            [BEFORE_AND_AFTER, ALL_PHASES],
         ),
     ],
 )
-def test_no_probe_counts_those_who_take_part(
+def test_no_probe_counts_participants(
     spec: dict[str, Any], share: float, late_ms: float | None, during: list[tuple[ProbePhase, ...]]
 ) -> None:
-    found = resolved(**spec)
-    assert found.explore is not None
-    assert (found.explore.customers_share, found.explore.late_ms) == (share, late_ms)
-    assert found.explore.error_share == (0.03 if late_ms else 0.01)
-    assert [probe.during for probe in found.steady_state] == during
+    experiment = resolve_search(**spec)
+    assert experiment.explore is not None
+    assert (experiment.explore.customers_share, experiment.explore.late_ms) == (share, late_ms)
+    assert experiment.explore.error_share == (0.03 if late_ms else 0.01)
+    assert [probe.during for probe in experiment.steady_state] == during
 
 
-def test_a_look_asks_and_calls_nothing_and_ends_soon() -> None:
+def test_look_only_runs_no_probes_or_hooks_and_ends_soon() -> None:
     hook = {"name": "tell", "at": ["start"], "type": "http", "parameters": {"url": "http://chat/"}}
-    found = resolved({"lookOnly": True}, steadyState=[traffic(FAST, proxy="shop")], hooks=[hook])
-    assert (found.steady_state, found.hooks, found.deadline_seconds) == ((), (), 90)
-    assert found.explore is not None
-    assert (found.explore.look_only, found.explore.late_ms) == (True, 800)
+    experiment = resolve_search({"lookOnly": True}, steadyState=[traffic(EXPECTATION, proxy="shop")], hooks=[hook])
+    assert (experiment.steady_state, experiment.hooks, experiment.deadline_seconds) == ((), (), 90)
+    assert experiment.explore is not None
+    assert (experiment.explore.look_only, experiment.explore.late_ms) == (True, 800)
 
 
-def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> None:
-    found = resolved({"faults": [fault("http_error", headers={"Set-Cookie": "hush"})]})
-    assert b"hush" in found.packed
-    assert b"hush" not in redact_experiment(found).packed
-    assert b"hush" not in pack(fault_view("explore", found.steps[0].faults[0].parameters))
-    assert redact_experiment(resolved()).digest == resolved().digest
+def test_fault_secrets_are_redacted_and_a_search_without_any_is_unchanged() -> None:
+    experiment = resolve_search({"faults": [fault("http_error", headers={"Set-Cookie": "hush"})]})
+    assert b"hush" in experiment.packed
+    assert b"hush" not in redact_experiment(experiment).packed
+    assert b"hush" not in pack(fault_view("explore", experiment.steps[0].faults[0].parameters))
+    assert redact_experiment(resolve_search()).digest == resolve_search().digest
 
 
 @pytest.mark.parametrize(
-    ("explore", "spec", "path", "words"),
+    ("explore", "spec", "path", "expected"),
     [
         ({"proxies": ["stock", "shop"]}, {}, "explore.proxies[1]", "which is the entry"),
         ({"proxies": []}, {}, "explore.proxies", "at least one"),
@@ -155,22 +167,22 @@ def test_people_see_no_secret_of_a_fault_and_what_has_none_can_run_again() -> No
         ({}, {"safety": {"deadlineSeconds": 100_000}}, "safety.deadlineSeconds", "a day"),
         (
             {},
-            {"steadyState": [{**traffic(FAST), "during": ["chaos"]}]},
+            {"steadyState": [{**traffic(EXPECTATION), "during": ["chaos"]}]},
             "steadyState[0].during",
             "requests with injected faults",
         ),
     ],
 )
-def test_what_a_search_cannot_do_is_one_problem(
-    explore: dict[str, Any], spec: dict[str, Any], path: str, words: str
+def test_an_unsupported_search_is_refused_with_one_problem(
+    explore: dict[str, Any], spec: dict[str, Any], path: str, expected: str
 ) -> None:
-    with pytest.raises(InvalidDocument) as refused:
-        resolved(explore, **spec)
-    assert [one["path"] for one in refused.value.details["problems"]] == [f"spec.{path}"]
-    assert words in str(refused.value)
+    with pytest.raises(InvalidDocument) as caught:
+        resolve_search(explore, **spec)
+    assert [problem["path"] for problem in caught.value.details["problems"]] == [f"spec.{path}"]
+    assert expected in str(caught.value)
 
 
-def test_steps_have_no_limits_of_a_search() -> None:
+def test_search_limits_are_refused_for_steps() -> None:
     spec = {"steps": [{"name": "a", "scenario": "latency"}], "safety": {"customersPercent": 5}}
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
     with pytest.raises(InvalidDocument, match="a limit that applies only to searches"):

@@ -1,4 +1,7 @@
-"""Documents of chance, with variables, expressions and conditions: an experiment, or an error with its place."""
+"""Property tests of random documents with variables, expressions and conditions.
+
+Each document must resolve to an experiment, or be refused with the location of every problem.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +16,19 @@ from raftchaos.errors import InvalidDocument
 from raftchaos.model.loader import load_files, parse_submission, resolve
 from raftchaos.model.spec.variables import VariableOverrides
 
-WORDS = """
+EXPRESSION_TEXTS = """
 ms|slow.ms|slow['ms']|ms + 1|ms ~ 's'|ms * 2|list[0]|list[9]|zone == 'eu'|not ms|true|false|none|nobody|1 / 0||{%|
 steps.s0.status == 'failed'|probes.p.bad == 0|list
 """
-EXPRESSIONS = st.sampled_from(WORDS.split("|"))
+EXPRESSIONS = st.sampled_from(EXPRESSION_TEXTS.split("|"))
 TEMPLATES = st.builds(
     "{}{{{{ {} }}}}{}".format, st.sampled_from(["", "", "a "]), EXPRESSIONS, st.sampled_from(["", "}}"])
 )
-PLAIN = (
+SCALARS = (
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5) | st.sampled_from(["{{", "eu", "a:1"])
 )
 ANYTHING = st.recursive(
-    TEMPLATES | PLAIN,
+    TEMPLATES | SCALARS,
     lambda inner: (
         st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(["ms", "name", "when"]), inner, max_size=3)
     ),
@@ -34,22 +37,22 @@ ANYTHING = st.recursive(
 VARIABLES = {"ms": 300, "slow": {"ms": 5}, "list": [1, 2], "zone": {"fromEnvironment": "ZONE"}}
 
 
-def _some(fields: dict[str, st.SearchStrategy[Any]], **more: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
-    return st.fixed_dictionaries(more, optional=fields)
+def _mapping(optional: dict[str, st.SearchStrategy[Any]], **required: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
+    return st.fixed_dictionaries(required, optional=optional)
 
 
-DEED: dict[str, st.SearchStrategy[Any]] = {
+STEP_FIELDS: dict[str, st.SearchStrategy[Any]] = {
     "durationSeconds": st.sampled_from([5, "{{ ms }}", "{{ slow.ms }}"]) | ANYTHING,
-    "parameters": _some({"latencyMs": st.sampled_from(["{{ ms }}", 7]) | ANYTHING, "proxy": st.just("a{{ ms }}")}),
+    "parameters": _mapping({"latencyMs": st.sampled_from(["{{ ms }}", 7]) | ANYTHING, "proxy": st.just("a{{ ms }}")}),
 }
-OTHER = _some(DEED, name=st.uuids().map(str), scenario=st.just("latency"))
-STEP = _some(
-    {**DEED, "when": EXPRESSIONS | ANYTHING, "else": OTHER | ANYTHING},
+ELSE_STEP = _mapping(STEP_FIELDS, name=st.uuids().map(str), scenario=st.just("latency"))
+STEP = _mapping(
+    {**STEP_FIELDS, "when": EXPRESSIONS | ANYTHING, "else": ELSE_STEP | ANYTHING},
     name=st.uuids().map(str),
     scenario=st.just("latency"),
 )
-PROBE = _some({}, name=st.just("p"), type=st.just("tcp"), parameters=_some({}, address=st.just("a:1") | ANYTHING))
-SPEC = _some(
+PROBE = _mapping({}, name=st.just("p"), type=st.just("tcp"), parameters=_mapping({}, address=st.just("a:1") | ANYTHING))
+SPEC = _mapping(
     {
         "steadyState": st.lists(PROBE, max_size=1),
         "description": ANYTHING,
@@ -64,13 +67,15 @@ SPEC = _some(
 
 @settings(max_examples=int(os.environ.get("RAFTCHAOS_DOCUMENTS", "200")), deadline=None)
 @given(SPEC)
-def test_each_is_an_experiment_or_an_error_with_its_place(spec: dict[str, Any]) -> None:
+def test_a_document_resolves_or_is_refused_with_a_location(spec: dict[str, Any]) -> None:
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
     problems: list[dict[str, Any]] = []
     try:
         documents = load_files([("a.yaml", json.dumps(document))], VariableOverrides({}, {"ZONE": "eu"}))
         resolved = resolve(documents)
-        assert [parse_submission(documents[0].source_data, "request")] == resolved, "a peer makes the same of it"
+        assert [parse_submission(documents[0].source_data, "request")] == resolved, (
+            "a peer must resolve it to the same experiment"
+        )
     except InvalidDocument as error:
         problems = error.details["problems"]
     assert all(problem["line"] == 1 and problem["path"] for problem in problems)

@@ -1,4 +1,4 @@
-"""Parameters of the faults of the network: what is taken, and what is said of what is not."""
+"""Tests of the parameters of network faults: which are accepted, and how the others are reported."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.records.record import pack, unpack
 
 HEAD = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: test}\nspec:\n"
-KINDS = ("partition", "packet_loss", "packet_reject", "network_bandwidth", "network_delay", "dns_failure")
+NETWORK_FAULTS = ("partition", "packet_loss", "packet_reject", "network_bandwidth", "network_delay", "dns_failure")
 
 
 def document(fault: str, parameters: dict[str, Any], safety: str = "{}") -> str:
@@ -23,8 +23,8 @@ def document(fault: str, parameters: dict[str, Any], safety: str = "{}") -> str:
     return f"{HEAD}  safety: {safety}\n  steps:\n    - {json.dumps(step)}\n"
 
 
-def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
-    """Path and expectation of each problem."""
+def problems_of(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return the path and the expectation of each problem."""
     with pytest.raises(InvalidDocument) as caught:
         load_documents(document(fault, parameters), "test.yaml")
     return [
@@ -66,15 +66,19 @@ def said(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]:
         ("clock_offset", {"command": ["x"], "offsetSeconds": 0}, "offsetSeconds", "other than 0"),
     ],
 )
-def test_is_refused_with_what_was_expected(fault: str, parameters: dict[str, Any], path: str, expected: str) -> None:
-    found = said(fault, parameters)
-    assert any(where.startswith(path) and expected in text for where, text in found), found
+def test_an_invalid_parameter_is_refused_with_what_was_expected(
+    fault: str, parameters: dict[str, Any], path: str, expected: str
+) -> None:
+    problems = problems_of(fault, parameters)
+    assert any(problem_path.startswith(path) and expected in text for problem_path, text in problems), problems
 
 
-@pytest.mark.parametrize("fault", KINDS)
+@pytest.mark.parametrize("fault", NETWORK_FAULTS)
 def test_unknown_parameters_name_the_nearest(fault: str) -> None:
-    with pytest.raises(InvalidDocument, match="did you mean interface"):
+    with pytest.raises(InvalidDocument) as caught:
         load_documents(document(fault, {"interfaces": "eth0"}), "test.yaml")
+    problems = caught.value.details["problems"]
+    assert ("unknown-field", "interface") in [(problem["code"], problem["suggestion"]) for problem in problems]
 
 
 def test_one_value_stands_for_a_list() -> None:
@@ -83,16 +87,16 @@ def test_one_value_stands_for_a_list() -> None:
     assert parse_model_or_raise(FAULTS["partition"].parameters, complete).to_document() == complete
 
 
-def resolved(parameters: dict[str, Any], safety: str) -> ResolvedOrchestration:
+def resolve_partition(parameters: dict[str, Any], safety: str) -> ResolvedOrchestration:
     text = document("partition", parameters, safety)
-    (found,) = resolve(load_documents(text, "test.yaml"))
-    return found
+    (experiment,) = resolve(load_documents(text, "test.yaml"))
+    return experiment
 
 
-def test_a_disarmed_net_stands_in_each_step() -> None:
-    found = resolved({"interface": "eth0"}, "{disarm: [selfHarm]}")
-    (step,) = found.steps
+def test_a_disarmed_safety_net_is_recorded_in_each_step() -> None:
+    experiment = resolve_partition({"interface": "eth0"}, "{disarm: [selfHarm]}")
+    (step,) = experiment.steps
     assert step.disarmed_safety_nets == ("selfHarm",)
-    assert unpack(pack(found), ResolvedOrchestration) == found
+    assert unpack(pack(experiment), ResolvedOrchestration) == experiment
     with pytest.raises(InvalidDocument, match="selfHarm"):
-        resolved({"ports": 80}, "{disarm: [everything]}")
+        resolve_partition({"ports": 80}, "{disarm: [everything]}")

@@ -1,4 +1,4 @@
-"""Probe failures: their codes, their size limits, and the one test of their wording."""
+"""Tests of probe failures: their codes, their size limits, and the only test of their wording."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steady state of a document: what is taken, with which defaults, and what is refused in which words."""
+"""Tests of a document's steady state: accepted probes, their defaults, and the messages for invalid ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftchaos.model.state.resolved import ProbePhase, ResolvedOrchestration, Re
 URL = {"url": "http://shop"}
 
 
-def resolved(*probes: dict[str, Any], **spec: Any) -> ResolvedOrchestration:
+def resolve_probes(*probes: dict[str, Any], **spec: Any) -> ResolvedOrchestration:
     steps = [{"name": "slow", "scenario": "latency"}]
     document = {
         "apiVersion": "raftchaos.io/v1",
@@ -30,18 +30,20 @@ def resolved(*probes: dict[str, Any], **spec: Any) -> ResolvedOrchestration:
     return resolve(load_documents(yaml.safe_dump(document), "test.yaml"))[0]
 
 
-def problem(**probe: Any) -> str:
-    """Path, what was found and what was expected of the only problem with a probe."""
+def problem_text(**probe: Any) -> str:
+    """Return the path, the found value and the expectation of a probe's only problem."""
     with pytest.raises(InvalidDocument) as caught:
-        resolved({"name": "shop", **probe})
-    (told,) = caught.value.details["problems"]
-    assert told["line"] is not None
-    meant = f"; {told['suggestion']}?" if told["suggestion"] else ""
-    return f"{told['path'].removeprefix('spec.steadyState[0].')}: {told['found']}, {told['expected']}{meant}"
+        resolve_probes({"name": "shop", **probe})
+    (problem,) = caught.value.details["problems"]
+    assert problem["line"] is not None
+    suggestion = f"; {problem['suggestion']}?" if problem["suggestion"] else ""
+    return (
+        f"{problem['path'].removeprefix('spec.steadyState[0].')}: {problem['found']}, {problem['expected']}{suggestion}"
+    )
 
 
 def test_the_shortest_probe_has_all_defaults() -> None:
-    (probe,) = resolved({"name": "shop", "type": "http", "parameters": URL}).steady_state
+    (probe,) = resolve_probes({"name": "shop", "type": "http", "parameters": URL}).steady_state
     assert probe == ResolvedProbe(
         "shop", "http", {**URL, "method": "GET", "verify": True, "keepAlive": False}, {"errorShareBelow": 0.05}
     )
@@ -49,8 +51,8 @@ def test_the_shortest_probe_has_all_defaults() -> None:
     assert probe.source_nodes is SourcePolicy.ONE
 
 
-def test_every_field_arrives() -> None:
-    said = {
+def test_every_field_reaches_the_resolved_probe() -> None:
+    fields = {
         "name": "shop",
         "type": "http",
         "parameters": {**URL, "method": "POST", "body": {"a": 1}, "headers": {"X-Test": "1"}, "caFile": "/ca.pem"},
@@ -68,33 +70,32 @@ def test_every_field_arrives() -> None:
         "failureThreshold": 5,
         "successThreshold": 2,
     }
-    found = resolved(said, recoverWithinSeconds=20)
-    assert found.recover_within_seconds == 20
-    (probe,) = found.steady_state
-    assert probe.parameters == {**said["parameters"], "body": '{"a": 1}', "verify": True, "keepAlive": False}
-    assert probe.expect == said["expect"]
+    experiment = resolve_probes(fields, recoverWithinSeconds=20)
+    assert experiment.recover_within_seconds == 20
+    (probe,) = experiment.steady_state
+    assert probe.parameters == {**fields["parameters"], "body": '{"a": 1}', "verify": True, "keepAlive": False}
+    assert probe.expect == fields["expect"]
     assert probe.during == (ProbePhase.BEFORE, ProbePhase.AFTER)
     assert probe.source_nodes == TargetRule(selector={"zone": "a"})
     assert (probe.interval_seconds, probe.timeout_seconds, probe.hiccup_seconds) == (0.5, 0.4, 20)
     assert (probe.failure_threshold, probe.success_threshold) == (5, 2)
 
 
-def test_a_tolerated_burst_may_stand_among_the_parameters_as_it_did_for_traffic() -> None:
-    said = {"type": "traffic", "expect": {"errorShareBelow": 0.1}}
-    old = resolved({"name": "shop", **said, "parameters": {"proxy": "shop", "hiccupSeconds": 12}})
-    new = resolved({"name": "shop", **said, "parameters": {"proxy": "shop"}, "hiccupSeconds": 12})
+def test_hiccup_seconds_is_still_accepted_among_the_traffic_parameters() -> None:
+    fields = {"type": "traffic", "expect": {"errorShareBelow": 0.1}}
+    old = resolve_probes({"name": "shop", **fields, "parameters": {"proxy": "shop", "hiccupSeconds": 12}})
+    new = resolve_probes({"name": "shop", **fields, "parameters": {"proxy": "shop"}, "hiccupSeconds": 12})
     assert old == new
     assert new.steady_state[0].hiccup_seconds == 12
 
 
 @pytest.mark.parametrize("name", PROBES)
-def test_a_type_says_all_about_itself(name: str) -> None:
-    """Its example is valid, and what it takes is described for the schema."""
+def test_a_probe_type_has_a_valid_example_and_documented_fields(name: str) -> None:
     probe = probe_type(name)
     assert probe.type == name
-    assert resolved({"name": "x", "type": name, **probe.example}).steady_state[0].type == name
-    for part in (probe.parameters, probe.expect):
-        properties = schema_of(part)["properties"]
+    assert resolve_probes({"name": "x", "type": name, **probe.example}).steady_state[0].type == name
+    for model in (probe.parameters, probe.expect):
+        properties = schema_of(model)["properties"]
         assert all(entry["description"] for entry in properties.values())
 
 
@@ -102,7 +103,7 @@ def test_documents_know_every_type() -> None:
     assert schema_of(Probe)["properties"]["type"]["enum"] == list(PROBES)
 
 
-KEPT = {"Authorization": {"valueFrom": "shop-token"}}
+SECRET_HEADERS = {"Authorization": {"valueFrom": "shop-token"}}
 HTTP: dict[str, Any] = {"type": "http", "parameters": URL}
 PROMETHEUS: dict[str, Any] = {"type": "prometheus", "parameters": {**URL, "query": "up"}}
 FILE: dict[str, Any] = {"type": "file", "parameters": {"path": "/a"}}
@@ -152,39 +153,44 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
 ]
 
 
-@pytest.mark.parametrize(("probe", "told"), REFUSED, ids=lambda value: value if isinstance(value, str) else "")
-def test_what_makes_no_sense_is_refused(probe: dict[str, Any], told: str) -> None:
-    assert told in problem(**probe)
+@pytest.mark.parametrize(("probe", "expected"), REFUSED, ids=lambda value: value if isinstance(value, str) else "")
+def test_an_invalid_probe_is_refused(probe: dict[str, Any], expected: str) -> None:
+    assert expected in problem_text(**probe)
 
 
 def test_names_are_unique() -> None:
-    one = {"name": "shop", **HTTP}
+    probe = {"name": "shop", **HTTP}
     with pytest.raises(InvalidDocument, match=r"again \(as in steadyState\[0\]\), expected a probe with a unique name"):
-        resolved(one, deepcopy(one))
+        resolve_probes(probe, deepcopy(probe))
 
 
 def test_a_header_may_name_a_secret_of_the_peer() -> None:
-    """People see the name, and never a value."""
+    """Redaction keeps the name of a secret and hides literal values."""
     headers = {"Authorization": {"valueFrom": "shop-token"}, "Cookie": "a=b"}
-    found = resolved({"name": "shop", "type": "http", "parameters": {"url": "https://shop/", "headers": headers}})
-    assert found.steady_state[0].parameters["headers"] == headers
-    (seen,) = redact_experiment(found).steady_state
-    assert seen.parameters["headers"] == {**headers, "Cookie": "(hidden)"}
+    experiment = resolve_probes(
+        {"name": "shop", "type": "http", "parameters": {"url": "https://shop/", "headers": headers}}
+    )
+    assert experiment.steady_state[0].parameters["headers"] == headers
+    (redacted,) = redact_experiment(experiment).steady_state
+    assert redacted.parameters["headers"] == {**headers, "Cookie": "(hidden)"}
 
 
 @pytest.mark.parametrize(
-    ("more", "told"),
+    ("parameters", "expected"),
     [
         ({"url": "http://127.0.0.1/"}, "https and verify: true when sending a secret"),
         ({"url": "https://shop/", "verify": False}, "https and verify: true when sending a secret"),
-        ({"url": "https://shop/", "headers": {**KEPT, "hOst": "other"}}, "no Host header together with a secret"),
+        (
+            {"url": "https://shop/", "headers": {**SECRET_HEADERS, "hOst": "other"}},
+            "no Host header together with a secret",
+        ),
     ],
 )
-def test_a_secret_goes_only_to_who_proves_to_be_its_host(more: dict[str, Any], told: str) -> None:
-    assert told in problem(type="http", parameters={"headers": KEPT, **more})
+def test_a_secret_is_sent_only_to_a_verified_host(parameters: dict[str, Any], expected: str) -> None:
+    assert expected in problem_text(type="http", parameters={"headers": SECRET_HEADERS, **parameters})
 
 
 @pytest.mark.parametrize("name", ["../token", "a/b", "", ".", 5, {}])
 def test_a_secret_is_a_file_in_the_folder_of_its_host(name: object) -> None:
-    told = problem(type="http", parameters={**URL, "headers": {"Authorization": {"valueFrom": name}}})
-    assert "or {valueFrom: NAME}" in told
+    text = problem_text(type="http", parameters={**URL, "headers": {"Authorization": {"valueFrom": name}}})
+    assert "or {valueFrom: NAME}" in text

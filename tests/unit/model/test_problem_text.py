@@ -1,4 +1,4 @@
-"""The wording of validation problems. Other tests assert codes and facts."""
+"""Tests of the wording of validation problems. Other tests assert codes and facts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors in the form of providers."""
+"""Tests of error responses in the formats of cloud and API providers."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from raftchaos.model.faults.provider_errors import Provider, provider_error_resp
 @pytest.mark.parametrize("provider", get_args(Provider))
 def test_each_status_has_an_error_that_its_clients_can_read(provider: Provider) -> None:
     for status in range(400, 600):
-        kind, body, headers = provider_error_response(provider, status)
+        content_type, body, headers = provider_error_response(provider, status)
         if provider == "s3":
-            assert (kind, bool(ElementTree.fromstring(body).findtext("Code"))) == ("application/xml", True)
+            assert (content_type, bool(ElementTree.fromstring(body).findtext("Code"))) == ("application/xml", True)
         else:
-            assert (kind, "raftchaos" in json.loads(body)["error"]["message"]) == ("application/json", True)
+            assert (content_type, "raftchaos" in json.loads(body)["error"]["message"]) == ("application/json", True)
         assert status == 429 or not headers

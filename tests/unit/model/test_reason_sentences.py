@@ -1,4 +1,4 @@
-"""The wording of every reason. Other tests assert on codes and facts."""
+"""Tests of the wording of every reason. Other tests assert codes and facts."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from raftchaos.records.record import pack, unpack
 from tests.support.probe_results import STATUS_503
 
 FAILURE = describe_failure(STATUS_503)
-WRONG = observations.WrongAnswers("shop", 20, 7, STATUS_503)
-SILENT = observations.NoAnswerInTime("shop")
-SILENT_TEXT = "'shop' got no response in time"
+WRONG_ANSWERS = observations.WrongAnswers("shop", 20, 7, STATUS_503)
+NO_ANSWER = observations.NoAnswerInTime("shop")
+NO_ANSWER_TEXT = "'shop' got no response in time"
 DB = NameSample.from_names(["db"])
 NODES = NameSample.from_names(["n1", "n2", "n3"])
-SLOWED = steady_state.ProxyFaultExposure("latency", DB, 10_000)
+LATENCY_EXPOSURE = steady_state.ProxyFaultExposure("latency", DB, 10_000)
 SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
 SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
-LEDGER_DOUBT = "could not verify the writes of 'orders'"
+UNVERIFIED_WRITES_TEXT = "could not verify the writes of 'orders'"
 NO_FAULT = search.NoFaultReachedRequests()
 NO_FAULT_TEXT = "no fault has reached a request: send requests that use these proxies"
 
 EXAMPLES: list[tuple[AnyReason, str]] = [
-    (observations.TooManyErrors(WRONG, 0.05), f"7 of 20 checks of 'shop' failed ({FAILURE}), the limit is 5 %"),
+    (observations.TooManyErrors(WRONG_ANSWERS, 0.05), f"7 of 20 checks of 'shop' failed ({FAILURE}), the limit is 5 %"),
     (
         observations.TooManyErrors(observations.FailedRequests("shop", 5600, 55), 0.01, too_close_to_tell=True),
         "55 of 5 600 requests of 'shop' failed, the limit is 1 %, too close to tell",
@@ -44,7 +44,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "48 requests of 'shop' succeeded per second, expected more than 80",
     ),
     (
-        observations.OutageTooLong(WRONG, 7000),
+        observations.OutageTooLong(WRONG_ANSWERS, 7000),
         f"'shop' was failing for 7 s: 7 of 20 checks failed ({FAILURE})",
     ),
     (
@@ -55,7 +55,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         observations.OutageMaybeTooLong("shop", 0, 3000, 1000),
         "'shop' was failing for 0 s to 3 s, the limit is 1 s",
     ),
-    (SILENT, SILENT_TEXT),
+    (NO_ANSWER, NO_ANSWER_TEXT),
     (
         observations.NoGoodAnswer(observations.WrongAnswers("shop", 4, 4)),
         "4 of 4 checks of 'shop' failed; a longer step would show whether the failures last",
@@ -63,7 +63,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was observed healthy for only 2.4 s of 20 s"),
     (observations.AnswersMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
     (
-        observations.AnswersMissing("shop", 5000, WRONG),
+        observations.AnswersMissing("shop", 5000, WRONG_ANSWERS),
         f"7 of 20 checks of 'shop' failed ({FAILURE}), and results are missing for 5 s",
     ),
     (observations.TooFewGoodAnswers("shop", 2), "'shop' has passed only 2 checks in a row so far"),
@@ -96,20 +96,23 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         steady_state.DuringFaults(
-            (SLOWED, steady_state.NodeFaultExposure(NameSample.from_names(["process_kill"]), NODES, None)), SILENT
+            (LATENCY_EXPOSURE, steady_state.NodeFaultExposure(NameSample.from_names(["process_kill"]), NODES, None)),
+            NO_ANSWER,
         ),
-        f"while db was slowed for 10 s and under process_kill on n1, n2 and 1 more, {SILENT_TEXT}",
+        f"while db was slowed for 10 s and under process_kill on n1, n2 and 1 more, {NO_ANSWER_TEXT}",
     ),
     (
         steady_state.DuringFaults(
-            (steady_state.ProxyFaultExposure("reset_peer", DB, 5000),), SILENT, steady_state.PulseWindow.BETWEEN_PULSES
+            (steady_state.ProxyFaultExposure("reset_peer", DB, 5000),),
+            NO_ANSWER,
+            steady_state.PulseWindow.BETWEEN_PULSES,
         ),
-        f"while the connections of db were reset for 5 s, and between the pulses, {SILENT_TEXT}",
+        f"while the connections of db were reset for 5 s, and between the pulses, {NO_ANSWER_TEXT}",
     ),
     (steady_state.StepNeverActive("one", ""), "the step 'one' did not run: unknown reason"),
     (steady_state.FaultsStillActive(), "the task's faults are active"),
     (
-        steady_state.FaultsSurvived(SLOWED, "shop", False, 19, 0, 0, 5),
+        steady_state.FaultsSurvived(LATENCY_EXPOSURE, "shop", False, 19, 0, 0, 5),
         "while db was slowed for 10 s, none of 19 checks of 'shop' failed",
     ),
     (
@@ -127,20 +130,23 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         ),
         "while a, b were slowed for 1 s, the service was not checked",
     ),
-    (steady_state.NotRecovered(60, SILENT), f"the service had not recovered 60 s after the last fault: {SILENT_TEXT}"),
-    (steady_state.RecoveryUnknown(60, SILENT), f"60 s after the last fault: {SILENT_TEXT}"),
+    (
+        steady_state.NotRecovered(60, NO_ANSWER),
+        f"the service had not recovered 60 s after the last fault: {NO_ANSWER_TEXT}",
+    ),
+    (steady_state.RecoveryUnknown(60, NO_ANSWER), f"60 s after the last fault: {NO_ANSWER_TEXT}"),
     (steady_state.RecoveredLate(12_340, 10), "the service recovered only 12.3 s after the last fault, expected 10 s"),
     (
         steady_state.FirstSeenHealthyLate(12_340, 10),
         "the service was first seen healthy only 12.3 s after the last fault, expected 10 s",
     ),
     (
-        steady_state.AfterOneShotFault("kill", SILENT, overlaps_later_step=True),
-        f"after the step 'kill', {SILENT_TEXT}; the cause may also be a step that ended later",
+        steady_state.AfterOneShotFault("kill", NO_ANSWER, overlaps_later_step=True),
+        f"after the step 'kill', {NO_ANSWER_TEXT}; the cause may also be a step that ended later",
     ),
     (
-        steady_state.TargetNotBack("kill", SILENT),
-        f"the step 'kill' ended before its target had recovered; until the last error, {SILENT_TEXT}; "
+        steady_state.TargetNotBack("kill", NO_ANSWER),
+        f"the step 'kill' ended before its target had recovered; until the last error, {NO_ANSWER_TEXT}; "
         "give the step a longer durationSeconds",
     ),
     (
@@ -232,10 +238,13 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         assertions.LedgerNotCompared("orders", "n1"),
-        f"{LEDGER_DOUBT}: the task ended before n1 read them back, or its record of them was lost",
+        f"{UNVERIFIED_WRITES_TEXT}: the task ended before n1 read them back, or its record of them was lost",
     ),
-    (assertions.LedgerComparisonFailed("orders", "n1", STATUS_503), f"{LEDGER_DOUBT}: {FAILURE} (n1)"),
-    (assertions.LedgerLost("orders"), f"{LEDGER_DOUBT}: a node that sent them was lost, along with its record of them"),
+    (assertions.LedgerComparisonFailed("orders", "n1", STATUS_503), f"{UNVERIFIED_WRITES_TEXT}: {FAILURE} (n1)"),
+    (
+        assertions.LedgerLost("orders"),
+        f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
+    ),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
         execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),
@@ -267,8 +276,8 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
     (execution.DeadlinePassed(60), "the task did not end within 60 s"),
     (
-        execution.HealthNeverEstablished(SILENT),
-        f"the task did not start because the service is not yet known to be healthy ({SILENT_TEXT})",
+        execution.HealthNeverEstablished(NO_ANSWER),
+        f"the task did not start because the service is not yet known to be healthy ({NO_ANSWER_TEXT})",
     ),
     (execution.NeverApproved(), "it was not approved"),
     (execution.RunUnfinished("t/1/0/n1/1", "planned", "limit"), "t/1/0/n1/1 was planned (limit)"),
@@ -304,10 +313,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "the header baggage is rewritten on the way to db: let services pass it on unchanged",
     ),
     (
-        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), SILENT),
-        f"2 of 9 faults and pairs are undecided, such as a + b: {SILENT_TEXT}",
+        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), NO_ANSWER),
+        f"2 of 9 faults and pairs are undecided, such as a + b: {NO_ANSWER_TEXT}",
     ),
-    (search.SetsUndecided(1, 3, "sets", ("a",), SILENT), f"1 of 3 sets undecided, such as a: {SILENT_TEXT}"),
+    (search.SetsUndecided(1, 3, "sets", ("a",), NO_ANSWER), f"1 of 3 sets undecided, such as a: {NO_ANSWER_TEXT}"),
     (
         search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
         "the search was not finished: the search ran out of time: raise `deadlineSeconds`",
@@ -347,10 +356,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (search.EntryAbsent("shop"), "the proxy shop did not take part"),
     (search.EntryIdle("shop"), "no request reached the proxy shop: point your clients at it, or add `load`"),
     (search.SearchCrashed(), "a bug in raftchaos ended the search: see the leader's log"),
-    (search.SearchEndedEarly(ReasonCategory.UNKNOWN, (SILENT,)), f"unknown: {SILENT_TEXT}"),
+    (search.SearchEndedEarly(ReasonCategory.UNKNOWN, (NO_ANSWER,)), f"unknown: {NO_ANSWER_TEXT}"),
     (
-        search.BystandersSuffered(None, (SILENT,), "latency at db"),
-        f"requests without an injected fault were affected while all requests had latency at db: {SILENT_TEXT}",
+        search.BystandersSuffered(None, (NO_ANSWER,), "latency at db"),
+        f"requests without an injected fault were affected while all requests had latency at db: {NO_ANSWER_TEXT}",
     ),
 ]
 
@@ -379,11 +388,11 @@ def test_an_explanation_has_a_form_with_keywords_and_a_plain_one() -> None:
 
 @pytest.mark.parametrize("category", ReasonCategory)
 def test_every_category_can_be_put_in_plain_words(category: ReasonCategory) -> None:
-    assert describe_explanation(Explanation.of(category, SILENT), plain=True).endswith(SILENT_TEXT)
+    assert describe_explanation(Explanation.of(category, NO_ANSWER), plain=True).endswith(NO_ANSWER_TEXT)
 
 
 def test_the_facts_of_nested_reasons_are_named_and_carry_their_codes() -> None:
-    reason = steady_state.DuringFaults((SLOWED,), SILENT)
+    reason = steady_state.DuringFaults((LATENCY_EXPOSURE,), NO_ANSWER)
     exposure = {"code": "proxyFaultExposure", "fault": "latency", "proxies": {"first": ["db"], "total": 1}}
     assert reason.facts() == {
         "exposures": [exposure | {"durationMs": 10_000}],

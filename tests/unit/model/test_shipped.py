@@ -1,4 +1,4 @@
-"""Templates, examples, built-in scenarios, the catalogue of faults and the schema fit together."""
+"""Tests that the templates, examples, built-in scenarios, fault catalog and schema are consistent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 
 
 @pytest.mark.parametrize("name", TEMPLATES)
-def test_each_template_is_valid_and_stands_in_the_examples(name: str) -> None:
+def test_each_template_is_valid_and_matches_its_example_file(name: str) -> None:
     assert resolve(load_documents(template(name), f"{name}.yaml"))
     assert (EXAMPLES / f"{name}.yaml").read_text(encoding="utf-8") == template(name)
 
@@ -61,7 +61,7 @@ def test_built_in_scenarios_are_valid_and_named_unlike_faults() -> None:
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_fault_says_all_about_itself(name: str) -> None:
+def test_a_fault_type_has_a_valid_example_and_documented_parameters(name: str) -> None:
     fault = FAULTS[name]
     assert fault.type == name
     assert name == "custom" or fault.symptom != "other"
@@ -69,15 +69,15 @@ def test_a_fault_says_all_about_itself(name: str) -> None:
     complete = parse_model_or_raise(fault.parameters, fault.example).to_document()
     assert parse_model_or_raise(fault.parameters, complete).to_document() == complete
     schema = schema_of(fault.parameters)
-    for said in (dict(fault.example), complete):
-        jsonschema.Draft202012Validator(schema).validate(said)
+    for parameters in (dict(fault.example), complete):
+        jsonschema.Draft202012Validator(schema).validate(parameters)
     properties = schema["properties"]
     assert set(properties) == set(fault.parameters.field_names())
-    assert all(part["description"] for part in properties.values())
+    assert all(field_schema["description"] for field_schema in properties.values())
     assert "_" not in "".join(properties)
 
 
-def test_which_proxies_a_fault_means() -> None:
+def test_fault_parameters_give_their_target_proxies_and_status_codes() -> None:
     parameters = FAULTS["latency"].parameters
     assert parse_model_or_raise(parameters, {}).target_proxies(["a", "b"]) == ["a", "b"]
     assert parse_model_or_raise(parameters, {"proxy": "c"}).target_proxies(["a", "b"]) == ["c"]
@@ -88,18 +88,18 @@ def test_which_proxies_a_fault_means() -> None:
 
 
 def mappings(data: Any) -> Iterator[dict[str, Any]]:
-    """Those in some data, however deep."""
+    """Yield every mapping in the data, at any depth."""
     if isinstance(data, dict):
         yield data
-    for inner in data.values() if isinstance(data, dict) else data if isinstance(data, list) else ():
-        yield from mappings(inner)
+    for child in data.values() if isinstance(data, dict) else data if isinstance(data, list) else ():
+        yield from mappings(child)
 
 
 @pytest.mark.parametrize("kind", DOCUMENT_KINDS)
 def test_the_schema_describes_every_field(kind: str) -> None:
     schema = schema_of(DOCUMENT_KINDS[kind])
     json.dumps(schema)
-    for part in mappings(schema):
-        if "properties" in part:
-            assert part["additionalProperties"] is False
-            assert all(entry["description"] for entry in part["properties"].values()), part
+    for subschema in mappings(schema):
+        if "properties" in subschema:
+            assert subschema["additionalProperties"] is False
+            assert all(entry["description"] for entry in subschema["properties"].values()), subschema

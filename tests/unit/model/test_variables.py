@@ -1,4 +1,4 @@
-"""Variables and expressions: what they give, where their errors are, and that no expression does harm."""
+"""Tests of variables and expressions: their values, the location of their errors, and hostile expressions."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ spec:
 NAMES = {"ms": 300, "zone": "eu-1", "slow": {"ms": 300, "items": [1, 2]}, "long": "x" * 10_000}
 
 
-def problems_of(text: str, given_: VariableOverrides | None = None) -> list[dict[str, Any]]:
+def problems_of(text: str, overrides: VariableOverrides | None = None) -> list[dict[str, Any]]:
     with pytest.raises(InvalidDocument) as caught:
-        resolve(load_files([("test.yaml", text)], given_ or VariableOverrides()))
+        resolve(load_files([("test.yaml", text)], overrides or VariableOverrides()))
     return list(caught.value.details["problems"])
 
 
@@ -54,16 +54,16 @@ def test_expressions_stand_for_values_of_their_type() -> None:
     assert resolved.description == '{{ {"ms": 300, "items": [1, 2]}'
 
 
-def test_a_peer_makes_the_same_of_what_it_is_sent() -> None:
-    """Also if the value of a variable looks like an expression."""
+def test_a_peer_resolves_a_submission_to_the_same_experiment() -> None:
+    """This holds even if the value of a variable looks like an expression."""
     text = HEAD.replace("zone: eu-1", "zone: {fromEnvironment: ZONE}") + '  description: "{{ zone }}"\n'
     documents = load_files([("test.yaml", text)], VariableOverrides({"proxy": "cart"}, {"ZONE": "{{ proxy }}"}))
-    (mine,) = resolve(documents)
-    assert mine.description == "{{ proxy }}"
-    assert parse_submission(documents[0].source_data, "request") == mine
+    (local,) = resolve(documents)
+    assert local.description == "{{ proxy }}"
+    assert parse_submission(documents[0].source_data, "request") == local
 
 
-def test_whoever_runs_a_file_gives_values() -> None:
+def test_the_caller_overrides_variables() -> None:
     text = (
         MINIMAL_DOCUMENT + '  variables: {a: , b: {fromEnvironment: B, default: 5}}\n  description: "{{ a }} {{ b }}"\n'
     )
@@ -80,7 +80,7 @@ def test_whoever_runs_a_file_gives_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "typed", "found"),
+    ("declared", "typed", "expected"),
     [
         ('"1.20"', "1.30", "1.30"),  # the name of a release
         ('{fromEnvironment: B, default: "1.20"}', "1.30", "1.30"),
@@ -92,10 +92,10 @@ def test_whoever_runs_a_file_gives_values() -> None:
         ("true", "false", False),
     ],
 )
-def test_what_is_typed_becomes_what_the_file_has_there(before: str, typed: str, found: Any) -> None:
-    text = MINIMAL_DOCUMENT + f"  variables: {{a: {before}}}\n"
+def test_an_override_takes_the_type_of_the_declared_value(declared: str, typed: str, expected: Any) -> None:
+    text = MINIMAL_DOCUMENT + f"  variables: {{a: {declared}}}\n"
     (document,) = load_files([("test.yaml", text)], VariableOverrides({"a": typed}))
-    assert document.source_data["spec"]["variables"] == {"a": found}
+    assert document.source_data["spec"]["variables"] == {"a": expected}
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_what_is_typed_becomes_what_the_file_has_there(before: str, typed: str, 
         ("x" * limits.MAX_VARIABLES_SIZE, "16,384 bytes"),
     ],
 )
-def test_a_variable_without_a_good_value(variable: str, expected: str) -> None:
+def test_an_invalid_variable_is_refused(variable: str, expected: str) -> None:
     problems = problems_of(
         MINIMAL_DOCUMENT + f"  variables:\n    a: {variable}\n", VariableOverrides({}, {"HOME": "/root"})
     )
@@ -116,23 +116,23 @@ def test_a_variable_without_a_good_value(variable: str, expected: str) -> None:
     assert problems[0]["path"].startswith("spec.variables")
 
 
-def test_problems_name_what_comes_from_the_environment_and_do_not_show_it() -> None:
-    """Not even a part of it, or at another place. What has nothing to do with it is told as ever."""
+def test_problems_name_environment_variables_and_hide_their_values() -> None:
+    """No part of the value appears, not even in another problem. Unrelated problems are reported as usual."""
     step = "[{name: '{{ a }}', scenario: latency, durationSeconds: '{{ a }}'}, "
     text = (
         MINIMAL_DOCUMENT.replace("[", step) + "  variables: {a: {fromEnvironment: KEY}}\n  targetNodes: {nmaes: [x]}\n"
     )
     problems = problems_of(text, VariableOverrides({}, {"KEY": "s3cr3t key", "HOME": "/root"}))
     assert "s3cr" not in str(problems)
-    assert ("a value from $KEY", "a number") in [(one["found"], one["expected"]) for one in problems]
-    assert any(one["suggestion"] == "names" for one in problems)
+    assert ("a value from $KEY", "a number") in [(problem["found"], problem["expected"]) for problem in problems]
+    assert any(problem["suggestion"] == "names" for problem in problems)
     assert "s3cr" in str(problems_of(text, VariableOverrides({"a": "s3cr3t key"}, {"KEY": "x"}))), (
-        "who gives it has written it"
+        "a value that the caller typed may be shown"
     )
 
 
 @pytest.mark.parametrize("name", ["a-b", "1a", "steps", "not", "a" * 64])
-def test_a_name_that_no_expression_could_say(name: str) -> None:
+def test_an_invalid_variable_name_is_refused(name: str) -> None:
     (problem,) = problems_of(MINIMAL_DOCUMENT + f"  variables: {{{name}: 1}}\n")
     assert "not a reserved word" in problem["expected"]
 
@@ -150,7 +150,7 @@ def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize(
-    ("expression", "found", "suggestion"),
+    ("expression", "found_text", "suggestion"),
     [
         ("{{ prxy }}", "{{ prxy }}: the unknown name prxy", "proxy"),
         ("{{ slow.mss }}", '{{ slow.mss }}: the unknown key "mss"', "ms"),
@@ -167,10 +167,12 @@ def test_the_environment_of_a_peer_is_never_read(monkeypatch: pytest.MonkeyPatch
         ("{% if proxy %}{{ proxy }}", "", None),
     ],
 )
-def test_an_error_names_expression_and_place(expression: str, found: str, suggestion: str | None) -> None:
+def test_an_error_names_the_expression_and_its_location(
+    expression: str, found_text: str, suggestion: str | None
+) -> None:
     (problem,) = problems_of(HEAD + f"      parameters:\n        latencyMs: '{expression}'\n")
     assert (problem["path"], problem["line"]) == ("spec.steps[0].parameters.latencyMs", 10)
-    assert found in problem["found"]
+    assert found_text in problem["found"]
     assert problem["suggestion"] == suggestion
 
 
@@ -226,38 +228,38 @@ ATTACKS = [
 
 
 @pytest.mark.parametrize("expression", ATTACKS, ids=range(len(ATTACKS)))
-def test_no_expression_takes_long_or_gives_much(expression: str) -> None:
-    _harmless(expression)
+def test_hostile_expressions_are_bounded_in_time_and_size(expression: str) -> None:
+    _assert_harmless(expression)
 
 
-WORDS = """
+TOKEN_TEXTS = """
 ms zone slow long . ms [ ] ( ) 1 9999999999 'a' " + - / // % * ~ | int string length == < in and or not if else is , :
 { } {% %} {{ }} {# 1e9 __class__ range loop self true none \\
 """
-PIECES = st.sampled_from(WORDS.split())
+TOKENS = st.sampled_from(TOKEN_TEXTS.split())
 
 
 @settings(max_examples=300, deadline=None)
 @given(
-    st.lists(PIECES, max_size=60).map(" ".join) | st.lists(PIECES, max_size=100).map("".join) | st.text(max_size=200)
+    st.lists(TOKENS, max_size=60).map(" ".join) | st.lists(TOKENS, max_size=100).map("".join) | st.text(max_size=200)
 )
 def test_any_text_is_a_value_or_an_error(expression: str) -> None:
-    _harmless(expression)
+    _assert_harmless(expression)
 
 
-def _harmless(expression: str) -> None:
-    began = time.thread_time()
+def _assert_harmless(expression: str) -> None:
+    start_time = time.thread_time()
     with contextlib.suppress(ExpressionError):
         assert len(str(evaluate(expression, NAMES))) <= 2 * limits.MAX_VARIABLES_SIZE
-    assert time.thread_time() - began < 5, "a hostile one would take minutes"
+    assert time.thread_time() - start_time < 5, "a hostile one would take minutes"
 
 
 def test_a_document_full_of_expressions_is_refused_soon() -> None:
-    lines = "".join(f"        p{place}: '{{{{ ms + {place} }}}}'\n" for place in range(8_000))
-    began = time.thread_time()
+    lines = "".join(f"        p{number}: '{{{{ ms + {number} }}}}'\n" for number in range(8_000))
+    start_time = time.thread_time()
     problems = problems_of(HEAD + "      parameters:\n" + lines)
     assert any("different expressions" in problem["found"] for problem in problems) or len(problems) == 50
-    assert time.thread_time() - began < 5
+    assert time.thread_time() - start_time < 5
 
 
 def test_jinja_is_loaded_for_expressions_only() -> None:
@@ -285,8 +287,8 @@ spec:
 """
 
 
-def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
-    """And only one of the two ways has to fit into the deadline."""
+def test_a_condition_applies_to_every_expanded_step() -> None:
+    """Also, only one of the two branches has to fit into the deadline."""
     text = CONDITION + "      when: steps.slow.touched > 3 and zone == 'eu-1' and probes['it answers'].bad == 0\n"
     resolved = resolve_experiment(text)
     assert [(step.name, step.when and (step.when.step_index, step.when.expected_value)) for step in resolved.steps] == [
@@ -302,7 +304,7 @@ def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
 
 
 @pytest.mark.parametrize(
-    ("condition", "found", "suggestion"),
+    ("condition", "found_text", "suggestion"),
     [
         ("steps.slwo.touched > 3", 'the unknown key "slwo"', None),
         ("steps.resets.touched > 3", 'the unknown key "resets"', None),
@@ -312,10 +314,12 @@ def test_a_condition_is_that_of_all_steps_that_it_stands_for() -> None:
         ("zone ==", "an invalid expression", None),
     ],
 )
-def test_a_condition_that_nobody_could_decide(condition: str, found: str, suggestion: str | None) -> None:
+def test_a_condition_that_cannot_be_evaluated_is_refused(
+    condition: str, found_text: str, suggestion: str | None
+) -> None:
     (problem,) = problems_of(CONDITION + f"      when: {condition}\n")
     assert (problem["path"], problem["line"]) == ("spec.steps[1].when", 14)
-    assert found in problem["found"]
+    assert found_text in problem["found"]
     assert problem["suggestion"] == suggestion
 
 

@@ -1,4 +1,4 @@
-"""The proxies and experiments that `raftchaos init` writes, for all kinds of services and addresses."""
+"""Tests of the proxies and experiments that `raftchaos init` writes, for all kinds of services and addresses."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ from raftchaos.onboarding.service import Service, container_address, local_addre
     ],
 )
 def test_a_dependency_has_a_name(text: str, name: str, address: str) -> None:
-    found = parse_dependency(text)
-    assert found == (name, address)
+    dependency = parse_dependency(text)
+    assert dependency == (name, address)
     assert is_name(f"{name}-100-flapping")
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("/run/postgresql/.s.PGSQL.5432", "Unix socket"),
         ("redis", "HOST:PORT"),
@@ -48,8 +48,8 @@ def test_a_dependency_has_a_name(text: str, name: str, address: str) -> None:
         (f"{'a' * 60}=10.0.0.7:1", "at most 50"),
     ],
 )
-def test_what_is_no_dependency(text: str, told: str) -> None:
-    with pytest.raises(UsageError, match=told):
+def test_an_invalid_dependency_is_refused(text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         parse_dependency(text)
 
 
@@ -62,34 +62,34 @@ def test_what_is_no_dependency(text: str, told: str) -> None:
         ("shop:8080/cart", Service("shop", 8080, "http://shop:8080/cart")),
     ],
 )
-def test_what_answers_where(text: str, service: Service) -> None:
+def test_a_service_location_is_parsed(text: str, service: Service) -> None:
     assert parse_service_location(text) == service
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [("unix:/run/app.sock", "Unix socket"), ("ftp://shop/", "URL"), ("shop", "HOST:PORT"), ("http://", "URL")],
 )
-def test_what_is_no_service(text: str, told: str) -> None:
-    with pytest.raises(UsageError, match=told):
+def test_an_invalid_service_location_is_refused(text: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         parse_service_location(text)
 
 
-def test_a_status() -> None:
+def test_a_status_is_parsed_or_refused() -> None:
     assert (parse_status("204"), parse_status("2XX")) == (204, "2xx")
-    for wrong in ("99", "ok", "", "20x"):
+    for text in ("99", "ok", "", "20x"):
         with pytest.raises(UsageError, match="status"):
-            parse_status(wrong)
+            parse_status(text)
 
 
-def test_proxies_are_easy_to_remember_and_never_in_the_way() -> None:
-    wanted = [
+def test_proxies_get_memorable_ports_that_are_free() -> None:
+    dependencies = [
         ("redis", "10.0.0.7:6379"),
         ("redis", "10.0.0.8:6379"),
         ("mongodb", "db:27017"),
         ("redis", "10.0.0.7:6379"),
     ]
-    assert plan_proxies(wanted, "127.0.0.1", {17017}) == [
+    assert plan_proxies(dependencies, "127.0.0.1", {17017}) == [
         PlannedProxy("redis", "127.0.0.1:16379", "10.0.0.7:6379"),
         PlannedProxy("redis-2", "127.0.0.1:16380", "10.0.0.8:6379"),
         PlannedProxy("mongodb", "127.0.0.1:17018", "db:27017"),
@@ -97,18 +97,18 @@ def test_proxies_are_easy_to_remember_and_never_in_the_way() -> None:
 
 
 def test_a_proxy_that_the_service_uses_stays_where_it_is() -> None:
-    before = [PlannedProxy("redis", "127.0.0.1:19999", "10.0.0.7:6379")]
-    made = plan_proxies([("redis", "10.0.0.8:6379"), ("cache", "10.0.0.7:6379")], "127.0.0.1", {19999}, before)
-    assert made == [PlannedProxy("redis-2", "127.0.0.1:16379", "10.0.0.8:6379"), *before]
+    existing = [PlannedProxy("redis", "127.0.0.1:19999", "10.0.0.7:6379")]
+    proxies = plan_proxies([("redis", "10.0.0.8:6379"), ("cache", "10.0.0.7:6379")], "127.0.0.1", {19999}, existing)
+    assert proxies == [PlannedProxy("redis-2", "127.0.0.1:16379", "10.0.0.8:6379"), *existing]
 
 
 @pytest.mark.parametrize("service", [parse_service_location("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
 def test_the_experiments_are_valid(service: Service) -> None:
-    made = generate_experiments(
+    experiments = generate_experiments(
         service, HealthCriteria(200, 1500), "node-1", [PlannedProxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")]
     )
-    assert list(made) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
-    for name, document in made.items():
+    assert list(experiments) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
+    for name, document in experiments.items():
         (resolved,) = resolve(load_documents(json.dumps(document), name))
         (probe,) = resolved.steady_state
         assert probe.type == ("http" if service.url else "tcp")
@@ -144,5 +144,5 @@ def test_a_service_on_this_machine_reaches_proxies_on_loopback() -> None:
 
 
 def test_a_dependency_that_is_down_keeps_its_port() -> None:
-    made = plan_proxies([("redis", "127.0.0.1:16379"), ("cache", "127.0.0.1:6379")], "127.0.0.1", set())
-    assert [proxy.listen for proxy in made] == ["127.0.0.1:16380", "127.0.0.1:16381"]
+    proxies = plan_proxies([("redis", "127.0.0.1:16379"), ("cache", "127.0.0.1:6379")], "127.0.0.1", set())
+    assert [proxy.listen for proxy in proxies] == ["127.0.0.1:16380", "127.0.0.1:16381"]

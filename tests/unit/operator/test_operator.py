@@ -1,4 +1,4 @@
-"""The operator with a server of Kubernetes within the test."""
+"""Tests of the operator against a fake Kubernetes API server."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ from tests.support.waiting import until
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
 
 
-class Server(ApiServerClient):
-    """Has one resource, and keeps what is written into it."""
+class FakeApiServer(ApiServerClient):
+    """An API server that has one resource and stores the changes to it."""
 
     def __init__(self, resource: Json) -> None:
         super().__init__("http://unused")
@@ -62,8 +62,8 @@ DELETED = {**METADATA, "resourceVersion": "2", "deletionTimestamp": "2027-01-15T
 
 
 @asynccontextmanager
-async def operated(server: Server, clock: Clock) -> AsyncIterator[ExperimentInformer]:
-    """An operator that looks at the resource of this server."""
+async def running_operator(server: FakeApiServer, clock: Clock) -> AsyncIterator[ExperimentInformer]:
+    """Run an operator that reconciles the resource of this server."""
     metrics = OperatorMetrics()
     experiments = ExperimentInformer(server, (), DeduplicatingErrorLog(), metrics.record_watch_event)
     operator = ExperimentController(server, Client(["127.0.0.1:1"]), clock, experiments, metrics)
@@ -73,11 +73,11 @@ async def operated(server: Server, clock: Clock) -> AsyncIterator[ExperimentInfo
 
 
 @pytest.fixture
-async def deleted() -> AsyncIterator[Server]:
-    """A server on which a running experiment is to be deleted, and an operator that looks at it."""
+async def deleted() -> AsyncIterator[FakeApiServer]:
+    """A server whose running experiment is being deleted, with an operator that reconciles it."""
     status = {"phase": "Running", "taskId": f"slow-web-{UID}"}
-    server = Server({"metadata": DELETED, "spec": {"steps": []}, "status": status})
-    async with operated(server, SystemClock()):
+    server = FakeApiServer({"metadata": DELETED, "spec": {"steps": []}, "status": status})
+    async with running_operator(server, SystemClock()):
         yield server
 
 
@@ -95,98 +95,102 @@ SCHEDULE = ScheduleView(
 )
 
 
-def answering(monkeypatch: pytest.MonkeyPatch, **answers: Any) -> None:
-    """Lets the cluster answer each call so; an error is raised."""
-    for call, answer in answers.items():
+def stub_client(monkeypatch: pytest.MonkeyPatch, **answers: Any) -> None:
+    """Make each named method of `Client` return the given value, or raise it if it is an exception."""
+    for method, answer in answers.items():
 
-        async def said(*_: Any, answer: Any = answer, **__: Any) -> Any:
+        async def stub(*_: Any, answer: Any = answer, **__: Any) -> Any:
             if isinstance(answer, Exception):
                 raise answer
             return answer
 
-        monkeypatch.setattr(Client, call, said)
+        monkeypatch.setattr(Client, method, stub)
 
 
-async def test_who_deletes_without_a_cluster_is_told_the_way_out(
-    monkeypatch: pytest.MonkeyPatch, deleted: Server
+async def test_deleting_without_a_cluster_explains_how_to_remove_the_finalizer(
+    monkeypatch: pytest.MonkeyPatch, deleted: FakeApiServer
 ) -> None:
-    answering(monkeypatch, status=NoQuorum("nobody"))
+    stub_client(monkeypatch, status=NoQuorum("nobody"))
     await until(lambda: "message" in deleted.resource["status"], 60.0)
     assert deleted.resource["status"]["phase"] == "Running"
     assert "kubectl -n shop patch chaos slow-web --type=merge" in deleted.resource["status"]["message"]
 
 
 async def test_an_experiment_whose_task_ended_long_ago_can_be_deleted(
-    monkeypatch: pytest.MonkeyPatch, deleted: Server
+    monkeypatch: pytest.MonkeyPatch, deleted: FakeApiServer
 ) -> None:
-    answering(monkeypatch, status=None, tasks=Tasks((), ""), cancel=Conflict("it is no longer in the history"))
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), cancel=Conflict("it is no longer in the history"))
     await until(lambda: deleted.resource["metadata"]["finalizers"] == [], 60.0)
 
 
-class Still(SystemClock):
-    """Its time does not pass."""
+class FrozenClock(SystemClock):
+    """A clock whose wall time stands still."""
 
     def wall(self) -> float:
         return 1_800_000_000.0
 
 
-async def test_a_schedule_is_deleted_at_once_and_not_when_it_is_looked_at_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    answering(monkeypatch, status=None, tasks=Tasks((), ""), schedule=SCHEDULE, delete_schedule=None)
+async def test_a_schedule_is_deleted_without_waiting_for_its_next_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), schedule=SCHEDULE, delete_schedule=None)
     status = {"phase": "Scheduled", "observedGeneration": 1}
-    server = Server({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
-    async with operated(server, Still()) as experiments:
+    server = FakeApiServer({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
+    async with running_operator(server, FrozenClock()) as experiments:
         await until(lambda: "message" in server.resource["status"], 60.0)
         experiments.update(ExperimentResource({**server.resource, "metadata": DELETED}))
         await until(lambda: server.resource["metadata"]["finalizers"] == [], 60.0)
 
 
-async def test_a_schedule_tells_what_its_last_task_proved(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_schedule_reports_the_verdict_of_its_last_task(monkeypatch: pytest.MonkeyPatch) -> None:
     firings = FiringView(1000, "slow-web-1", outcome="failed"), FiringView(9000, "slow-web-2", outcome="running")
-    answering(monkeypatch, status=None, tasks=Tasks((), ""), schedule=replace(SCHEDULE, firings=firings))
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), schedule=replace(SCHEDULE, firings=firings))
     status = {"phase": "Scheduled", "observedGeneration": 1}
-    server = Server({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
-    async with operated(server, Still()):
+    server = FakeApiServer({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
+    async with running_operator(server, FrozenClock()):
         await until(lambda: server.events, 60.0)
     assert server.events == [("Failed", "task slow-web-1: failed", True)]
     assert (server.resource["status"]["verdict"], server.resource["status"]["taskId"]) == ("failed", "slow-web-1")
 
 
-async def test_a_deleted_schedule_takes_the_task_along_that_it_has_just_started(
+async def test_deleting_a_schedule_waits_for_the_task_that_it_has_just_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     due = replace(SCHEDULE, suspended=False, firings=(FiringView(1, "slow-web-1"),))
-    answering(monkeypatch, schedule=due, suspend_schedule=SCHEDULE, delete_schedule=None)
+    stub_client(monkeypatch, schedule=due, suspend_schedule=SCHEDULE, delete_schedule=None)
     resource = ExperimentResource({"metadata": DELETED, "spec": {"schedule": "0 2 * * *"}})
-    schedules = ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy())
+    schedules = ScheduleReconciler(FakeApiServer({}), Client(["127.0.0.1:1"]), OperatorPolicy())
     assert not await schedules.delete(resource, {}), "these tasks were read before it was suspended"
 
 
 async def test_a_change_that_is_refused_leaves_the_schedule_as_it_was(monkeypatch: pytest.MonkeyPatch) -> None:
-    answering(monkeypatch, save_schedule=Refused("no room"))
+    stub_client(monkeypatch, save_schedule=Refused("no room"))
     status = {"phase": "Scheduled", "observedGeneration": 0}
     resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
-    told = await ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(resource, 0.0)
-    assert (told.phase, told.message) == ("Refused", "no room; the existing schedule continues unchanged")
+    new_status = await ScheduleReconciler(FakeApiServer({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(
+        resource, 0.0
+    )
+    assert (new_status.phase, new_status.message) == ("Refused", "no room; the existing schedule continues unchanged")
 
 
-async def test_a_resource_says_what_to_do_next_as_the_command_line_does(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_resource_shows_the_same_hint_as_the_command_line(monkeypatch: pytest.MonkeyPatch) -> None:
     hint = "`raftchaos freeze list` says until when"
-    answering(monkeypatch, save_schedule=Refused("no experiment may start now", hint=hint))
+    stub_client(monkeypatch, save_schedule=Refused("no experiment may start now", hint=hint))
     resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}})
-    told = await ScheduleReconciler(Server({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(resource, 0.0)
-    assert told.message == f"no experiment may start now; {hint}"
+    new_status = await ScheduleReconciler(FakeApiServer({}), Client(["127.0.0.1:1"]), OperatorPolicy()).sync(
+        resource, 0.0
+    )
+    assert new_status.message == f"no experiment may start now; {hint}"
 
 
 async def test_an_experiment_that_is_applied_in_a_freeze_waits_for_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_ms = int(Still().wall() * 1000)
-    frozen = Refused("no experiment may start now: a release")
+    now_ms = int(FrozenClock().wall() * 1000)
+    refusal = Refused("no experiment may start now: a release")
     freezes = (FreezeView("f", now_ms - 1, now_ms + 60_000, "a release"),)
-    answering(monkeypatch, status=None, tasks=Tasks((), ""), submit=frozen, freezes=freezes)
+    stub_client(monkeypatch, status=None, tasks=Tasks((), ""), submit=refusal, freezes=freezes)
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "spec": {"steps": []}}
-    server = Server(
+    server = FakeApiServer(
         {**document, "metadata": {**METADATA, "annotations": {TASK_ANNOTATION: f"slow-web-{UID}"}}, "status": {}}
     )
-    async with operated(server, Still()):
+    async with running_operator(server, FrozenClock()):
         await until(lambda: bool(server.resource["status"].get("message")), 60.0)
     assert server.resource["status"]["message"] == "no experiment may start now: a release"
     assert server.resource["status"]["phase"] == "Submitting"

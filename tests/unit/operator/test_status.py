@@ -1,4 +1,4 @@
-"""The status of a resource mirrors its task."""
+"""Tests that the status of a resource mirrors its task."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_a_condition_keeps_its_time_while_it_holds() -> None:
     running = pending.updated(5.0, phase=ResourcePhase.RUNNING)
     ended = running.updated(9.0, phase=ResourcePhase.REVERT_FAILED)
     assert pending.conditions == running.conditions
-    times = {one.type: (one.status, one.last_transition_time) for one in ended.conditions}
+    times = {condition.type: (condition.status, condition.last_transition_time) for condition in ended.conditions}
     assert times == {
         "Valid": ("True", "1970-01-01T00:00:00Z"),
         "Progressing": ("False", "1970-01-01T00:00:09Z"),

@@ -1,4 +1,4 @@
-"""Each form of a report is read by those it is for, and nothing in it can be more than text."""
+"""Tests that each report format can be read by its consumers, and that no text is interpreted as markup."""
 
 from __future__ import annotations
 
@@ -20,9 +20,13 @@ from tests.support.html import HOSTILE_TEXT, ParsedHtml
 from tests.support.report import experiment_reports
 
 
-def test_the_page_needs_no_host_and_allows_none() -> None:
+def test_the_html_page_loads_nothing_and_allows_no_external_sources() -> None:
     page = ParsedHtml(render_reports(experiment_reports.failed_report(), form="html"))
-    policy = next(found["content"] for tag, found in page.tags if found.get("http-equiv") == "Content-Security-Policy")
+    policy = next(
+        attributes["content"]
+        for tag, attributes in page.tags
+        if attributes.get("http-equiv") == "Content-Security-Policy"
+    )
     assert policy is not None
     assert policy.startswith("default-src 'none'; style-src 'sha256-")
     assert "unsafe" not in policy
@@ -33,13 +37,13 @@ def test_the_page_needs_no_host_and_allows_none() -> None:
     assert "The report has no data from node-2: it did not answer within 8 s." in page.text
 
 
-def test_a_picture_shows_half_as_much_calm_as_the_experiment_lasted() -> None:
+def test_a_chart_shows_a_baseline_half_as_long_as_the_experiment() -> None:
     report = experiment_reports.passed_report()
     assert report.task.started_ms - report.start_ms == 60_000
-    short = replace(report, task=replace(report.task, ended_ms=report.task.started_ms + 60_000))
-    found = charts.crop_to_timeline(short)
-    assert short.task.started_ms - found.start_ms == 30_000
-    assert len(found.probes[0].states) == len(found.traffic.p99) < len(report.traffic.p99) - 30
+    short_report = replace(report, task=replace(report.task, ended_ms=report.task.started_ms + 60_000))
+    cropped = charts.crop_to_timeline(short_report)
+    assert short_report.task.started_ms - cropped.start_ms == 30_000
+    assert len(cropped.probes[0].states) == len(cropped.traffic.p99) < len(report.traffic.p99) - 30
 
 
 def test_no_text_is_markup() -> None:
@@ -50,28 +54,28 @@ def test_no_text_is_markup() -> None:
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
-def test_a_run_tells_how_long_its_target_was_away(form: str) -> None:
+def test_a_run_shows_how_long_its_target_was_down(form: str) -> None:
     report = experiment_reports.passed_report()
     first, *others = report.task.steps
     killed = replace(first, runs=(replace(first.runs[0], effects=({"touched": 1, "away_ms": 4200},)),))
-    told = render_reports(replace(report, task=replace(report.task, steps=(killed, *others))), form=form)
-    assert "1 (down for 4.2\N{NO-BREAK SPACE}s)" in told.replace("\\", "")
+    text = render_reports(replace(report, task=replace(report.task, steps=(killed, *others))), form=form)
+    assert "1 (down for 4.2\N{NO-BREAK SPACE}s)" in text.replace("\\", "")
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
-def test_a_run_tells_its_iteration_after_the_first(form: str) -> None:
+def test_a_run_shows_its_iteration_after_the_first(form: str) -> None:
     report = experiment_reports.passed_report()
     first, *others = report.task.steps
-    again = replace(first, runs=(*first.runs, replace(first.runs[0], iteration=2)))
-    repeated = replace(report, task=replace(report.task, steps=(again, *others)))
-    assert f"{first.name} (iteration 2)" in render_reports(repeated, form=form).replace("\\", "")
+    repeated_step = replace(first, runs=(*first.runs, replace(first.runs[0], iteration=2)))
+    repeated_report = replace(report, task=replace(report.task, steps=(repeated_step, *others)))
+    assert f"{first.name} (iteration 2)" in render_reports(repeated_report, form=form).replace("\\", "")
     assert "iteration" not in render_reports(report, form=form)
 
 
 def test_junit_has_a_case_for_the_verdict_each_probe_and_each_step() -> None:
     (suite,) = JUnitXml.fromstring(render_reports(experiment_reports.failed_report(), form="junit").encode())
-    found = {case.name: [type(result) for result in case.result] for case in suite}
-    assert found == {
+    results = {case.name: [type(result) for result in case.result] for case in suite}
+    assert results == {
         "verdict": [Failure],
         "few requests fail": [Failure],
         "checkout answers": [],
@@ -83,22 +87,23 @@ def test_junit_has_a_case_for_the_verdict_each_probe_and_each_step() -> None:
 
 
 @pytest.mark.parametrize(
-    ("made", "expected"), [(experiment_reports.passed_report, []), (experiment_reports.inconclusive_report, [Error])]
+    ("make_report", "expected"),
+    [(experiment_reports.passed_report, []), (experiment_reports.inconclusive_report, [Error])],
 )
-def test_junit_is_red_unless_the_task_has_passed(made: Callable[[], TaskReport], expected: list[type]) -> None:
-    (suite,) = JUnitXml.fromstring(render_reports(made(), form="junit").encode())
+def test_junit_is_red_unless_the_task_has_passed(make_report: Callable[[], TaskReport], expected: list[type]) -> None:
+    (suite,) = JUnitXml.fromstring(render_reports(make_report(), form="junit").encode())
     assert [type(result) for result in next(iter(suite)).result] == expected
 
 
-def test_each_form_says_what_became_of_each_assertion() -> None:
+def test_each_format_shows_the_outcome_of_each_assertion() -> None:
     report = experiment_reports.report_with_assertions(good=True, unmet=False, unseen=None)
     good, unmet, unseen = (assertion.told for assertion in report.task.service.assertions)
     assert report.task.reason_category is ReasonCategory.ASSERTION
     assert report.sentence == f"an assertion does not hold: {unmet}"
     assert "Check the service's logs for the times" in advice_for(report)[0].text
     (suite,) = JUnitXml.fromstring(render_reports(report, form="junit").encode())
-    found = {case.name: [type(result) for result in case.result] for case in suite if "assertions" in case.classname}
-    assert found == {"good": [], "unmet": [Failure], "unseen": [Error]}
+    results = {case.name: [type(result) for result in case.result] for case in suite if "assertions" in case.classname}
+    assert results == {"good": [], "unmet": [Failure], "unseen": [Error]}
     text = render_reports(report, form="markdown")
     assert f"- ✓ {good}\n- ✕ {unmet}\n- ? {unseen}\n" in text
     assert "| 00:26:40 UTC | node-2 | high error rate (error\\_ratio of GET /cart) | no |" in text
@@ -107,7 +112,7 @@ def test_each_form_says_what_became_of_each_assertion() -> None:
     assert "high error rate (error_ratio of GET /cart)" in page
 
 
-def test_junit_leaves_out_what_xml_cannot_say() -> None:
+def test_junit_replaces_characters_that_xml_forbids() -> None:
     (suite,) = JUnitXml.fromstring(
         render_reports(experiment_reports.passed_report(HOSTILE_TEXT), form="junit").encode()
     )
@@ -116,34 +121,37 @@ def test_junit_leaves_out_what_xml_cannot_say() -> None:
 
 @pytest.mark.parametrize("form", FORMATS)
 @pytest.mark.parametrize(
-    "made",
+    "make_report",
     [
         experiment_reports.unhealthy_baseline_report,
         experiment_reports.report_without_records,
         experiment_reports.inconclusive_report,
     ],
 )
-def test_there_is_a_report_of_whatever_happened(made: Callable[[], TaskReport], form: str) -> None:
-    report = made()
+def test_every_outcome_can_be_rendered(make_report: Callable[[], TaskReport], form: str) -> None:
+    report = make_report()
     assert report.task.name in render_reports(report, form=form)
 
 
-def test_nobody_who_has_searched_for_the_limit_is_told_to() -> None:
+def test_a_bisection_is_not_advised_after_one_has_run() -> None:
     report = experiment_reports.passed_report()
     assert report.experiment is not None
     steps = tuple(replace(step, stage=StepStage("slow", "latencyMs", 100.0)) for step in report.experiment.steps)
     searched = replace(report, experiment=replace(report.experiment, steps=steps))
-    assert [any("search" in one.text for one in advice_for(told)) for told in (report, searched)] == [True, False]
+    assert [any("search" in advice.text for advice in advice_for(variant)) for variant in (report, searched)] == [
+        True,
+        False,
+    ]
 
 
-def test_the_name_of_a_file_says_the_format() -> None:
-    assert {format_for_path(Path(f"a.b{ending}")) for ending in FORMATS.values()} == set(FORMATS)
+def test_the_file_extension_selects_the_format() -> None:
+    assert {format_for_path(Path(f"a.b{extension}")) for extension in FORMATS.values()} == set(FORMATS)
     with pytest.raises(UsageError, match=re.escape("unknown report format for 'report.pdf'")):
         format_for_path(Path("report.pdf"))
 
 
-def test_the_picture_can_be_read_without_the_styles_of_its_page() -> None:
-    """CI servers, such as Jenkins, show a report without them: a shape without a colour of its own is black there."""
+def test_the_chart_is_readable_without_the_styles_of_its_page() -> None:
+    """CI servers such as Jenkins strip the styles from a report, so a shape without its own color turns black."""
     shapes = re.findall(r"<(?:rect|path|line)\b[^>]*>", render_reports(experiment_reports.failed_report(), form="html"))
     assert shapes
     assert [shape for shape in shapes if "fill=" not in shape and "stroke=" not in shape] == []

@@ -1,4 +1,4 @@
-"""Commands and queries in a report: by the part of the time, of all nodes together."""
+"""Tests of the commands and queries in a report, which are summed over all nodes for each window."""
 
 from __future__ import annotations
 
@@ -11,16 +11,19 @@ from raftchaos.core.stats.operations import Operation
 
 
 def test_the_time_between_two_faults_belongs_to_the_faults() -> None:
-    second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_index(5): 9}))]
+    one_second = [Operation("db", "GET", 10, 1, LogHistogram({bucket_index(5): 9}))]
     runs: list[Any] = [
         SimpleNamespace(active_ms=2_500, ended_ms=4_000),
         SimpleNamespace(active_ms=6_000, ended_ms=7_200),
     ]
-    sums = TaskOperations([second] * 3)
-    for at in range(9):
-        sums.add(second, 1000 * at, runs)
-    found = merge_recorded_operations([*sums.to_records(), *sums.to_records()])
-    assert {phase: (one.requests, one.failed, round(one.p50 or 0)) for phase, (one,) in found.items()} == {
+    operations = TaskOperations([one_second] * 3)
+    for second in range(9):
+        operations.add(one_second, 1000 * second, runs)
+    merged = merge_recorded_operations([*operations.to_records(), *operations.to_records()])
+    assert {
+        phase: (operation.requests, operation.failed, round(operation.p50 or 0))
+        for phase, (operation,) in merged.items()
+    } == {
         "before": (100, 10, 5),
         "faults": (120, 12, 5),
         "after": (20, 2, 5),

@@ -1,4 +1,4 @@
-"""What the nodes have seen of a task, put together."""
+"""Tests of how the nodes' records of a task are merged into a report."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ from tests.support.report.experiment_reports import START_MS
 
 
 def test_the_requests_of_all_nodes_are_added_up() -> None:
-    # node-2 is missing in the first
-    one = experiment_reports.failed_report().traffic
-    two = experiment_reports.passed_report().traffic
-    assert 40 < one.phases["before"].requests / one.phases["before"].seconds < 60
-    assert 90 < two.phases["before"].requests / two.phases["before"].seconds < 110
-    assert sum(count or 0 for count in two.requests) == sum(phase.requests for phase in two.phases.values())
+    # The first report lacks the record of node-2.
+    one_node = experiment_reports.failed_report().traffic
+    two_nodes = experiment_reports.passed_report().traffic
+    assert 40 < one_node.phases["before"].requests / one_node.phases["before"].seconds < 60
+    assert 90 < two_nodes.phases["before"].requests / two_nodes.phases["before"].seconds < 110
+    assert sum(count or 0 for count in two_nodes.requests) == sum(phase.requests for phase in two_nodes.phases.values())
 
 
-def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
+def test_faults_show_in_the_seconds_in_which_they_were_active() -> None:
     report = experiment_reports.failed_report()
-    slow = [place for place, value in enumerate(report.traffic.p50) if value is not None and value > 200]
-    seconds = [(report.start_ms + place * report.step_ms - START_MS) // 1000 for place in slow]
+    slow_indexes = [index for index, value in enumerate(report.traffic.p50) if value is not None and value > 200]
+    seconds = [(report.start_ms + index * report.step_ms - START_MS) // 1000 for index in slow_indexes]
     assert seconds == list(range(30))
     assert report.traffic.phases["before"].failed == 0
     assert report.traffic.phases["faults"].failed > 0
@@ -45,13 +45,17 @@ def test_faults_show_in_the_seconds_in_which_they_were_on() -> None:
 def test_a_probe_is_bad_unknown_or_as_expected() -> None:
     report = experiment_reports.failed_report()
     traffic, http = report.probes
-    first = (START_MS - report.start_ms) // 1000
-    assert ProbeState.BAD not in traffic.states[: first + 30]
-    assert ProbeState.BAD in traffic.states[first + 30 : first + 42]
-    assert [http.states[first + at] for at in (34, 35, 50)] == [ProbeState.OK, ProbeState.BAD, ProbeState.UNKNOWN]
+    start_index = (START_MS - report.start_ms) // 1000
+    assert ProbeState.BAD not in traffic.states[: start_index + 30]
+    assert ProbeState.BAD in traffic.states[start_index + 30 : start_index + 42]
+    assert [http.states[start_index + offset] for offset in (34, 35, 50)] == [
+        ProbeState.OK,
+        ProbeState.BAD,
+        ProbeState.UNKNOWN,
+    ]
     assert http.states[0] is None
     assert (http.bad, http.unknown) == (2, 1)
-    assert [(one.node, one.failure) for one in http.told] == [
+    assert [(problem.node, problem.failure) for problem in http.told] == [
         ("node-3", UnexpectedStatus(502, ("200",))),
         ("node-3", RESOLVER_DOWN),
     ]
@@ -62,7 +66,7 @@ def test_the_time_to_detect_begins_with_the_fault() -> None:
     assert (traffic.detected_ms, http.detected_ms) == (None, 34_980)
 
 
-def test_nodes_that_have_told_nothing_are_named() -> None:
+def test_nodes_without_a_record_are_named() -> None:
     report = experiment_reports.failed_report()
     assert [node.name for node in report.nodes] == ["node-1", "node-3"]
     assert [(node.name, node.reason) for node in report.missing] == [("node-2", "it did not answer within 8 s")]
@@ -76,13 +80,13 @@ def test_without_any_record_the_report_has_what_the_cluster_keeps() -> None:
 
 
 def test_a_report_has_no_secrets() -> None:
-    said = {
+    parameters = {
         "url": "http://me:pass@shop:80/a@b?key=1",
         "headers": {"Authorization": "Bearer token"},
         "body": "pin=1",
         "method": "POST",
     }
-    report = experiment_reports.passed_report_with(ResolvedProbe("secret", "http", said, {}))
+    report = experiment_reports.passed_report_with(ResolvedProbe("secret", "http", parameters, {}))
     assert report.experiment is not None
     assert report.experiment.steady_state[0].parameters == {
         "url": "http://(hidden)@shop:80/a@b?(hidden)",
@@ -93,56 +97,58 @@ def test_a_report_has_no_secrets() -> None:
 
 
 def test_a_record_has_no_secrets_of_loads() -> None:
-    sends = LoadParameters(
+    parameters = LoadParameters(
         url="http://me:pass@shop/", headers={"Cookie": "id=1"}, body="pin=1", requests_per_second=5.0
     )
     task = experiment_reports.task("loaded")
-    wanted = replace(task.orchestration, load=(ResolvedLoad("shoppers", sends),))
-    asked = build_record(
-        "n", "1", TaskWithRuns(replace(task, orchestration=wanted), ()), START_MS, (), ()
+    orchestration = replace(task.orchestration, load=(ResolvedLoad("shoppers", parameters),))
+    task_with_runs = build_record(
+        "n", "1", TaskWithRuns(replace(task, orchestration=orchestration), ()), START_MS, (), ()
     ).task_with_runs
-    assert asked is not None
-    (load,) = asked.task.orchestration.load
+    assert task_with_runs is not None
+    (load,) = task_with_runs.task.orchestration.load
     assert (load.parameters.url, load.parameters.headers) == ("http://(hidden)@shop/", {"Cookie": "(hidden)"})
     assert (load.parameters.body, load.parameters.requests_per_second) == ("(hidden)", 5.0)
 
 
-def _seen(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
-    """What a report has of seconds with so many requests and failures, and the age of the oldest open request."""
+def _merged_traffic(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
+    """Return a report's traffic for seconds given as (requests, failures, age of the oldest open request)."""
     task = experiment_reports.task("waits")
-    asked = TaskWithRuns(task, ())
+    task_with_runs = TaskWithRuns(task, ())
     ended_ms = START_MS + 1000 * len(seconds)
-    cells = [
+    buckets = [
         TrafficBucket(
             0, counts={"type": {REQUEST: (requests, failed)}}, waiting=PendingRequests(int(oldest >= 5), oldest)
         ).encode()
         for requests, failed, oldest in seconds
     ]
-    found = [TrafficSecond.from_bucket(START_MS + 1000 * place, cell) for place, cell in enumerate(cells)]
-    seen = [build_record("n", "1", asked, ended_ms, (), found)]
-    return merge_traffic(SpanGrid.for_task(task, ended_ms), seen, START_MS, 0 if live else ended_ms, live=live)
+    traffic_seconds = [
+        TrafficSecond.from_bucket(START_MS + 1000 * index, bucket) for index, bucket in enumerate(buckets)
+    ]
+    records = [build_record("n", "1", task_with_runs, ended_ms, (), traffic_seconds)]
+    return merge_traffic(SpanGrid.for_task(task, ended_ms), records, START_MS, 0 if live else ended_ms, live=live)
 
 
-def test_what_clients_suffer_now_is_told_while_faults_are_active() -> None:
-    seen = _seen(*[(10, 0, 0.0)] * 20, *[(10, 5, 0.0)] * 5, live=True)
-    now = seen.phases["now"]
-    faults = seen.phases["faults"]
+def test_a_live_report_shows_the_current_failure_rate() -> None:
+    traffic = _merged_traffic(*[(10, 0, 0.0)] * 20, *[(10, 5, 0.0)] * 5, live=True)
+    now = traffic.phases["now"]
+    faults = traffic.phases["faults"]
     assert (faults.requests, faults.failed) == (250, 25)
     assert 0.4 < now.failed / now.requests <= 0.5
 
 
 def test_a_late_request_counts_once_when_it_ends() -> None:
-    seen = _seen(*((3, 0, float(age)) for age in range(20)), (4, 1, 0.0))
-    assert (seen.phases["faults"].requests, seen.phases["faults"].failed) == (64, 1)
-    assert (seen.hung, seen.phases["faults"].hung_seconds) == ((), 0)
+    traffic = _merged_traffic(*((3, 0, float(age)) for age in range(20)), (4, 1, 0.0))
+    assert (traffic.phases["faults"].requests, traffic.phases["faults"].failed) == (64, 1)
+    assert (traffic.hung, traffic.phases["faults"].hung_seconds) == ((), 0)
 
 
 def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
-    calm = (3, 0, 0.0)
-    rare = (0, 0, 2.0)
-    seen = _seen(calm, rare, calm, *((0, 0, float(age)) for age in range(1, 9)), calm)
-    assert [place - BASELINE_SECONDS for place in seen.hung] == list(range(3, 11))
-    faults = seen.phases["faults"]
+    healthy = (3, 0, 0.0)
+    idle = (0, 0, 2.0)
+    traffic = _merged_traffic(healthy, idle, healthy, *((0, 0, float(age)) for age in range(1, 9)), healthy)
+    assert [index - BASELINE_SECONDS for index in traffic.hung] == list(range(3, 11))
+    faults = traffic.phases["faults"]
     assert (faults.failed, faults.hung_seconds) == (0, 8)
     assert phase_cells(faults)[1].replace("\u00a0", " ") == "0 %, no response for 8 s"
 
@@ -160,6 +166,6 @@ def test_a_load_begins_with_the_approval_of_its_task() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=5.0))
     task = experiment_reports.task("careful")
     approved_ms = START_MS + 3_600_000
-    wanted = replace(task.orchestration, load=(load,))
-    spans = SpanGrid.for_task(replace(task, orchestration=wanted, approved_ms=approved_ms), approved_ms + 60_000)
+    orchestration = replace(task.orchestration, load=(load,))
+    spans = SpanGrid.for_task(replace(task, orchestration=orchestration, approved_ms=approved_ms), approved_ms + 60_000)
     assert (spans.step_ms, spans.start_ms) == (1000, approved_ms)

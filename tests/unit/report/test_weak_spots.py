@@ -1,4 +1,4 @@
-"""What a search has found is said in every form, and each weak spot becomes an experiment."""
+"""Tests that every format reports the findings of a search, and that each weak spot becomes an experiment."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from tests.support.report.exploration_reports import (
 )
 
 
-def said(report: TaskReport) -> str:
+def summary_text(report: TaskReport) -> str:
     assert report.search is not None
     return "\n".join(summary_lines(report.search)).replace("\N{NO-BREAK SPACE}", " ")
 
@@ -59,31 +59,34 @@ def said(report: TaskReport) -> str:
         "held: 1 single fault and 1 pair: less than 10 %",
         "too few requests used them: prices slow + stock slow (31 requests); send more",
         "looks like an error: catalogue down + stock slow (500 requests)",
-        # without mail: of 8 faults 2 are settled; of the 21 pairs of the 7 unbroken 3 share a proxy, and 6 are settled
+        # Without mail there are 8 faults, of which 2 are settled. The 7 that break nothing form 21 pairs, of which 3
+        # share a proxy and 6 are settled.
         "not settled: 6 single faults and 12 pairs: catalogue slow + stock slow, ",
         "never used by one request: 1 pair: prices down + catalogue slow",
         "known, and not tried: mail slow",
         "at most 5 %",
     ],
 )
-def test_a_search_says(expected: str) -> None:
-    assert expected in said(exploration_report())
+def test_the_summary_contains_each_finding(expected: str) -> None:
+    assert expected in summary_text(exploration_report())
 
 
-@pytest.mark.parametrize("passing", HeaderPropagation)
-def test_a_proxy_is_named_unless_its_faults_reach_requests(passing: HeaderPropagation) -> None:
-    text = said(
-        exploration_report(Findings(reach=(ProxyReach("mail", passing, 9, 0), ProxyReach("redis", passing, 9, 0))))
+@pytest.mark.parametrize("propagation", HeaderPropagation)
+def test_a_proxy_is_named_unless_its_faults_reach_requests(propagation: HeaderPropagation) -> None:
+    text = summary_text(
+        exploration_report(
+            Findings(reach=(ProxyReach("mail", propagation, 9, 0), ProxyReach("redis", propagation, 9, 0)))
+        )
     )
-    assert ("\nmail" in text) == (passing is not HeaderPropagation.ARRIVES)
-    assert ("redis: " in text) == (passing is HeaderPropagation.UNUSED), "its faults are for everybody"
+    assert ("\nmail" in text) == (propagation is not HeaderPropagation.ARRIVES)
+    assert ("redis: " in text) == (propagation is HeaderPropagation.UNUSED), "its faults are global"
     assert "at most 5 %" not in text, "nothing was proved"
 
 
-@pytest.mark.parametrize("doubt", UndecidedReason)
-def test_what_is_undecided_comes_with_advice(doubt: UndecidedReason) -> None:
+@pytest.mark.parametrize("reason", UndecidedReason)
+def test_an_undecided_set_comes_with_advice(reason: UndecidedReason) -> None:
     search = exploration_report(
-        Findings(cells=(FaultSetResult((PRICES_DOWN,), FaultSetState.UNDECIDED, 500, 30, doubt),))
+        Findings(cells=(FaultSetResult((PRICES_DOWN,), FaultSetState.UNDECIDED, 500, 30, reason),))
     ).search
     assert search is not None
     assert "prices down (30 of 500 failed)" in search.others[0].text
@@ -96,13 +99,13 @@ def test_an_undecided_fault_is_named_before_the_pairs_that_it_leaves_undecided()
         for other in range(STOCK_DOWN)
     ]
     cells = (*pairs, FaultSetResult((STOCK_DOWN,), FaultSetState.UNDECIDED, 40, 0, UndecidedReason.ERROR_TEXT))
-    assert "looks like an error: stock down (40 requests), " in said(exploration_report(Findings(cells=cells)))
+    assert "looks like an error: stock down (40 requests), " in summary_text(exploration_report(Findings(cells=cells)))
 
 
-def test_of_many_strains_the_worst_are_named() -> None:
-    text = said(
+def test_only_the_worst_load_amplifications_are_detailed() -> None:
+    text = summary_text(
         exploration_report(
-            Findings(strains=tuple(LoadAmplification(place, 1.0, 1.0, 3.0 + place) for place in range(6)))
+            Findings(strains=tuple(LoadAmplification(index, 1.0, 1.0, 3.0 + index) for index in range(6)))
         )
     )
     assert text.count("waits pile up") == 4
@@ -110,11 +113,11 @@ def test_of_many_strains_the_worst_are_named() -> None:
     assert "catalogue down, prices slow, prices down: waits pile up, too, up to 5 times" in text
 
 
-def test_a_fallback_is_not_said_to_be_never_used() -> None:
+def test_a_fallback_is_not_reported_as_never_used() -> None:
     sets = (CATALOGUE_DOWN,), (CATALOGUE_DOWN, STOCK_DOWN), (PRICES_DOWN, STOCK_DOWN)
-    text = said(
+    text = summary_text(
         exploration_report(
-            Findings(cells=tuple(FaultSetResult(one, FaultSetState.NEVER_TOGETHER, 0, 0) for one in sets))
+            Findings(cells=tuple(FaultSetResult(fault_set, FaultSetState.NEVER_TOGETHER, 0, 0) for fault_set in sets))
         )
     )
     assert "not reached without another fault: catalogue down; also 1 pair with it\n" in text
@@ -130,35 +133,39 @@ def test_a_search_says_at_once_that_it_no_longer_waits_for_requests() -> None:
     assert "settled" in lines[-1]
 
 
-def test_a_look_says_what_a_search_would_meet() -> None:
+def test_a_look_only_report_previews_the_search() -> None:
     apart = (FaultSetResult((CATALOGUE_DOWN, STOCK_DOWN), FaultSetState.NEVER_TOGETHER, 0, 0),)
     together = (
         FaultSetResult((PRICES_DOWN, other), FaultSetState.OPEN, 40, 0) for other in (CATALOGUE_DOWN, STOCK_DOWN)
     )
-    look = EXPLORATION_DOCUMENT + "    lookOnly: true\n"
-    assert said(exploration_report(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look)).splitlines()[
-        2:
-    ] == [
+    look_only_document = EXPLORATION_DOCUMENT + "    lookOnly: true\n"
+    assert summary_text(
+        exploration_report(replace(FINDINGS, weak_spots=(), cells=(*apart, *together)), look_only_document)
+    ).splitlines()[2:] == [
         "the header `baggage` arrives at: prices, catalogue, stock",
         "faults for all requests, one at a time, at: redis",
         "one request uses prices together with: catalogue, stock",
         "not used together while nothing fails: catalogue + stock",
         "the search will take: about 3 min",
     ]
-    assert "no request reached the entry proxy" in said(exploration_report(Findings(seconds=60.0), look))
+    assert "no request reached the entry proxy" in summary_text(
+        exploration_report(Findings(seconds=60.0), look_only_document)
+    )
 
 
 def test_a_search_without_requests_says_so() -> None:
-    assert said(exploration_report(Findings(seconds=5.0))).startswith("no new weak spot in 5 s; no request took part\n")
+    assert summary_text(exploration_report(Findings(seconds=5.0))).startswith(
+        "no new weak spot in 5 s; no request took part\n"
+    )
 
 
-def test_what_the_cluster_has_forgotten_is_not_called_open() -> None:
+def test_dropped_results_are_not_reported_as_unsettled() -> None:
     task = exploration_report(replace(FINDINGS, cells=())).task
     assert "not settled" in str(Task.from_view(task).findings)
     assert "not settled" not in str(Task.from_view(replace(task, shed=("cells",))).findings)
 
 
-def test_every_form_has_the_findings_as_text_only() -> None:
+def test_every_format_shows_the_findings_as_escaped_text() -> None:
     report = exploration_report(
         replace(FINDINGS, weak_spots=(replace(FINDINGS.weak_spots[1], endpoints=(HOSTILE_TEXT,)),))
     )
@@ -178,7 +185,7 @@ def test_junit_has_a_case_for_each_finding() -> None:
     assert "held" in {case.name for case in suite if case.is_passed}
 
 
-def test_each_weak_spot_is_said_once_when_it_is_found() -> None:
+def test_each_weak_spot_is_printed_once_when_it_is_found() -> None:
     lines: list[str] = []
     display = LineDisplay(lines.append)
     for count in (0, 1, 1, 3):
@@ -188,20 +195,20 @@ def test_each_weak_spot_is_said_once_when_it_is_found() -> None:
     assert len([line for line in lines if "settled" in line]) == 1
 
 
-def again(number: int, document: str = EXPLORATION_DOCUMENT) -> ResolvedOrchestration:
-    made = regression_experiment(exploration_report(document=document), number)
-    (wanted,) = resolve(load_documents(as_yaml([made.document]), "again.yaml"))
-    return wanted
+def resolve_regression(number: int, document: str = EXPLORATION_DOCUMENT) -> ResolvedOrchestration:
+    regression = regression_experiment(exploration_report(document=document), number)
+    (experiment,) = resolve(load_documents(as_yaml([regression.document]), "again.yaml"))
+    return experiment
 
 
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
 def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(number: int) -> None:
-    wanted = again(number)
+    experiment = resolve_regression(number)
     exploration = exploration_report().task.exploration
     assert exploration is not None
-    faults = [exploration.candidates[place] for place in FINDINGS.weak_spots[number - 1].faults]
-    (step,) = wanted.steps
-    (probe,) = wanted.steady_state
+    faults = [exploration.candidates[index] for index in FINDINGS.weak_spots[number - 1].faults]
+    (step,) = experiment.steps
+    (probe,) = experiment.steady_state
     for fault, candidate in zip(step.faults, faults, strict=True):
         assert (fault.type, fault.parameters["proxy"]) == (candidate.type, [candidate.proxy])
         assert candidate.parameters.items() <= fault.parameters.items()
@@ -209,7 +216,7 @@ def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(numb
     assert (probe.expect["errorShareBelow"], probe.expect["latency"]["belowMs"]) == (0.01, 1000)
 
 
-def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
+def test_the_experiment_keeps_the_other_settings_of_the_search() -> None:
     document = EXPLORATION_DOCUMENT.replace(
         "  explore:",
         """\
@@ -223,25 +230,25 @@ def test_the_experiment_keeps_what_the_search_said_beside_its_faults() -> None:
   explore:""",
     )
     (search,) = resolve(load_documents(document, "search.yaml"))
-    wanted = again(1, document)
+    experiment = resolve_regression(1, document)
     for name in ("load", "environment", "targets", "on_no_targets", "recover_within_seconds", "hooks", "limits"):
-        assert getattr(wanted, name) == getattr(search, name), name
-    assert wanted.require_approval
-    assert wanted.steady_state[1:] == search.steady_state[1:]
-    assert ProbePhase.CHAOS not in wanted.steady_state[1].during, (
+        assert getattr(experiment, name) == getattr(search, name), name
+    assert experiment.require_approval
+    assert experiment.steady_state[1:] == search.steady_state[1:]
+    assert ProbePhase.CHAOS not in experiment.steady_state[1].during, (
         "it counts the injected errors, so it could never pass"
     )
 
 
 def test_an_experiment_says_that_it_lacks_secrets() -> None:
-    made = regression_experiment(
+    regression = regression_experiment(
         exploration_report(document=EXPLORATION_DOCUMENT.replace("/checkout", "/checkout?key=sesame")), 1
     )
-    assert (made.needs_secrets, "sesame" in str(made)) == (True, False)
+    assert (regression.needs_secrets, "sesame" in str(regression)) == (True, False)
     assert not regression_experiment(exploration_report(), 1).needs_secrets
 
 
-def test_only_what_was_found_has_an_experiment() -> None:
+def test_only_a_found_weak_spot_has_an_experiment() -> None:
     with pytest.raises(NotFound, match="no weak spot 5: it has found 4"):
         regression_experiment(exploration_report(), 5)
     with pytest.raises(UsageError, match="not a search"):

@@ -1,4 +1,4 @@
-"""toxiproxy's API over its port, with a data plane that keeps what it is asked for."""
+"""A fixture that serves toxiproxy's API on a port, with a fake data plane that records its requests."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from tests.support.toxiproxy_api import ToxiproxyApiDriver
 
 @pytest.fixture
 async def api(tmp_path: Path) -> AsyncIterator[ToxiproxyApiDriver]:
-    made = ToxiproxyApiDriver(tmp_path)
-    await made.node.open()
-    made.url = f"http://127.0.0.1:{await made.server.start('127.0.0.1', 0)}"
-    running = asyncio.create_task(made.own.run())
-    yield made
-    running.cancel()
-    await asyncio.gather(running, return_exceptions=True)
-    await made.server.stop()
-    made.node.close()
-    made.executor.close()
+    driver = ToxiproxyApiDriver(tmp_path)
+    await driver.node.open()
+    driver.url = f"http://127.0.0.1:{await driver.server.start('127.0.0.1', 0)}"
+    run_task = asyncio.create_task(driver.own.run())
+    yield driver
+    run_task.cancel()
+    await asyncio.gather(run_task, return_exceptions=True)
+    await driver.server.stop()
+    driver.node.close()
+    driver.executor.close()

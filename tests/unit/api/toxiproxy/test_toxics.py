@@ -1,4 +1,4 @@
-"""The toxics of toxiproxy's API: what is taken, what is answered, and which faults they become."""
+"""Tests of toxics in toxiproxy's API: which are accepted, the responses, and the faults that they become."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ def test_a_toxic_becomes_the_fault_that_does_the_same(
     toxic = with_attributes(parse_toxic(body), body)
     assert toxic.name == f"{type_}_{stream}"
     assert toxic.view()["attributes"].items() >= attributes.items()
-    (wanted,) = toxic.faults()
-    assert wanted.type == fault
-    assert wanted.parameters == {"probability": 0.25, "direction": stream, "order": 0, **parameters}
-    FAULTS[fault].from_parameters(wanted.parameters, 1)
+    (converted,) = toxic.faults()
+    assert converted.type == fault
+    assert converted.parameters == {"probability": 0.25, "direction": stream, "order": 0, **parameters}
+    FAULTS[fault].from_parameters(converted.parameters, 1)
 
 
 async def test_other_faults_are_toxics_with_their_parameters(api: ToxiproxyApiDriver) -> None:
@@ -72,9 +72,9 @@ async def test_other_faults_are_toxics_with_their_parameters(api: ToxiproxyApiDr
     FAULTS[fault].from_parameters(parameters, 1)
     path = "/proxies/web/toxics/http_error_downstream"
     assert (await api.call("PATCH", path, {"attributes": {"statusCode": 500}}))[1]["attributes"]["headers"]
-    for wrong, told in {"statusCode": "found 99"}.items():
-        status, answer = await api.call("PATCH", path, {"attributes": {wrong: 99}})
-        assert (status, told in answer["error"]) == (400, True), answer
+    for attribute, message in {"statusCode": "found 99"}.items():
+        status, answer = await api.call("PATCH", path, {"attributes": {attribute: 99}})
+        assert (status, message in answer["error"]) == (400, True), answer
     for name in EXTENSION_TYPES:
         example = {key: value for key, value in TYPES[name].example.items() if key != "probability"}
         body = {"type": name, "attributes": example}
@@ -93,11 +93,11 @@ async def test_a_toxic_is_added_read_changed_and_removed(api: ToxiproxyApiDriver
     }
     assert await api.add("latency", attributes={"latency": 100}) == view
     second = await api.add("latency", name="other", stream="upstream", toxicity=0.5)
-    assert await api.call("GET", "/proxies/web/toxics") == (200, [second, view]), "those to the service first"
+    assert await api.call("GET", "/proxies/web/toxics") == (200, [second, view]), "upstream toxics are listed first"
     assert (await api.call("GET", "/proxies/web"))[1]["toxics"] == [second, view]
     assert await api.call("GET", "/proxies/web/toxics/latency_downstream") == (200, view)
-    for method, more in (("POST", {"jitter": 5}), ("PATCH", {"latency": 70})):
-        status, view = await api.call(method, "/proxies/web/toxics/latency_downstream", {"attributes": more})
+    for method, attributes in (("POST", {"jitter": 5}), ("PATCH", {"latency": 70})):
+        status, view = await api.call(method, "/proxies/web/toxics/latency_downstream", {"attributes": attributes})
         assert status == 200
     assert view["attributes"] == {"latency": 70, "jitter": 5}
     status, view = await api.call("PATCH", "/proxies/web/toxics/latency_downstream", {"toxicity": 0.1, "name": "new"})
@@ -184,14 +184,14 @@ async def test_a_toxic_of_any_name_can_be_removed(api: ToxiproxyApiDriver, name:
         ("PUT", "/proxies", {}, 405, "method not allowed"),
     ],
 )
-async def test_what_makes_no_sense_is_refused_and_changes_nothing(
+async def test_an_invalid_request_is_refused_and_changes_nothing(
     api: ToxiproxyApiDriver, method: str, path: str, body: Any, status: int, error: str
 ) -> None:
     await api.create()
     await api.add("timeout")
     before = await api.call("GET", "/proxies")
-    found, answer = await api.call(method, path, body)
-    assert found == status
+    actual_status, answer = await api.call(method, path, body)
+    assert actual_status == status
     assert set(answer) == {"error", "status"} | ({"proxies"} if path == "/populate" else set())
     assert answer["status"] == status
     assert error in answer["error"]
@@ -200,7 +200,7 @@ async def test_what_makes_no_sense_is_refused_and_changes_nothing(
     assert await api.call("GET", "/proxies") == before
 
 
-async def test_a_halt_takes_toxics_off_and_refuses_new_ones(api: ToxiproxyApiDriver) -> None:
+async def test_a_halt_removes_toxics_and_refuses_new_ones(api: ToxiproxyApiDriver) -> None:
     await api.create()
     await api.add("latency")
     await api.call("PATCH", "/proxies/web", {"enabled": False})
@@ -229,7 +229,7 @@ async def test_toxics_are_bounded(api: ToxiproxyApiDriver, monkeypatch: pytest.M
     assert (status, answer["error"]) == (409, "this peer has 2 toxics, which is the maximum")
 
 
-def test_an_attribute_is_a_whole_number_however_it_is_written() -> None:
+def test_attribute_names_ignore_case_and_values_must_be_whole_numbers() -> None:
     body = {"TYPE": "latency", "Attributes": {"Latency": 5.0, "other": 1, "jitter": None}}
     toxic = with_attributes(parse_toxic(body), body)
     assert toxic.attributes == {"latency": 5, "jitter": 0}

@@ -1,4 +1,4 @@
-"""What the operator allows, however an experiment says it."""
+"""Tests that the operator's policy applies however an experiment is written."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from raftchaos.operator.policy import OperatorPolicy, risk_warnings
 @pytest.mark.parametrize("namespace", ["shop", "{{ spared }}", "{{ 'sh' ~ 'op' }}"])
 def test_pods_of_a_protected_namespace_are_found_everywhere(namespace: str) -> None:
     pods = {"targetPods": {"selector": {"app": "web"}, "namespace": namespace}}
-    instead = {"when": "false", "else": {"name": "b", "scenario": "latency", **pods}}
-    spec = {"variables": {"spared": "shop"}, "steps": [{"name": "a", "scenario": "latency", **instead}]}
+    else_branch = {"when": "false", "else": {"name": "b", "scenario": "latency", **pods}}
+    spec = {"variables": {"spared": "shop"}, "steps": [{"name": "a", "scenario": "latency", **else_branch}]}
     problems = Problems()
     OperatorPolicy(frozenset({"shop"})).check(spec, "default", Origin("test"), problems)
     (problem,) = problems.recorded
     assert (problem.path, problem.violation.code) == ("spec.steps[0].else.targetPods.namespace", "forbidden")
 
 
-def test_a_secret_in_a_hook_is_warned_of() -> None:
-    asked = {"url": "http://grafana:3000/api/annotations", "headers": {"Authorization": "Bearer x"}}
-    hook = {"name": "announce", "at": ["end"], "type": "http", "parameters": asked}
+def test_a_secret_in_a_hook_causes_a_warning() -> None:
+    parameters = {"url": "http://grafana:3000/api/annotations", "headers": {"Authorization": "Bearer x"}}
+    hook = {"name": "announce", "at": ["end"], "type": "http", "parameters": parameters}
     spec = {"hooks": [hook], "steps": [{"name": "slow", "scenario": "latency"}]}
     data = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
-    assert any("in the headers of 'announce'" in said for said in risk_warnings(parse_submission(data, "test")))
+    assert any("in the headers of 'announce'" in warning for warning in risk_warnings(parse_submission(data, "test")))

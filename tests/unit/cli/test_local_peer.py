@@ -1,4 +1,4 @@
-"""Which settings the peer may have that `raftchaos run` starts unasked: they may be a stranger's."""
+"""Tests of the settings with which `raftchaos run` may start a peer automatically. They may be untrusted."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftchaos.config import peer_settings
 
 
 @pytest.mark.parametrize(
-    ("more", "why"),
+    ("proxy_fields", "reason"),
     [
         ({}, ""),
         ({"cluster": "127.0.0.1:7001-7006"}, ""),
@@ -20,6 +20,8 @@ from raftchaos.config import peer_settings
         ({"ofTomorrow": "yes"}, "lets others on this machine use `ofTomorrow` of its proxy db"),
     ],
 )
-def test_a_proxy_gives_nobody_more_rights(tmp_path: Path, more: dict[str, str], why: str) -> None:
-    said = {"proxies": [{"name": "db", "listen": "127.0.0.1:7000", "upstream": "https://db.test", **more}]}
-    assert manual_start_reason(peer_settings({"data-dir": str(tmp_path)}, said), said) == why
+def test_a_proxy_that_grants_others_access_needs_a_manual_start(
+    tmp_path: Path, proxy_fields: dict[str, str], reason: str
+) -> None:
+    config = {"proxies": [{"name": "db", "listen": "127.0.0.1:7000", "upstream": "https://db.test", **proxy_fields}]}
+    assert manual_start_reason(peer_settings({"data-dir": str(tmp_path)}, config), config) == reason

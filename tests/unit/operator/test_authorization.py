@@ -1,4 +1,4 @@
-"""Who has applied an experiment, and what that allows."""
+"""Tests of how the operator records who applied an experiment, and checks that user's permissions."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ ANN, BOB = ({"username": name, "groups": ["people"]} for name in ("ann", "bob"))
 SLOW = {"name": "slow", "scenario": "network_delay", "parameters": {"delayMs": 100}}
 
 
-class Server(ApiServerClient):
-    """Lets Ann have experiments everywhere, and Bob in `shop`."""
+class FakeApiServer(ApiServerClient):
+    """An API server that lets Ann create experiments everywhere, and Bob only in `shop`."""
 
     def __init__(self) -> None:
         super().__init__("http://unused")
@@ -33,10 +33,10 @@ class Server(ApiServerClient):
 
     async def request(self, method: str, path: str, body: Any = None, content_type: str = "") -> Json:
         assert (method, path) == ("POST", ACCESS_REVIEWS_PATH)
-        said = body["spec"]
-        space = said["resourceAttributes"]["namespace"]
-        self.asked.append(f"{said['user']} in {space or 'all'}")
-        return {"status": {"allowed": said["user"] == "ann" or space == "shop"}}
+        review = body["spec"]
+        namespace = review["resourceAttributes"]["namespace"]
+        self.asked.append(f"{review['user']} in {namespace or 'all'}")
+        return {"status": {"allowed": review["user"] == "ann" or namespace == "shop"}}
 
     async def list(self, kind: str, namespace: str = "") -> Json:
         self.asked.append(kind)
@@ -44,17 +44,17 @@ class Server(ApiServerClient):
 
 
 @pytest.fixture
-def server() -> Server:
-    return Server()
+def server() -> FakeApiServer:
+    return FakeApiServer()
 
 
 @pytest.fixture
-def rights(server: Server) -> ExperimentAuthorizer:
+def rights(server: FakeApiServer) -> ExperimentAuthorizer:
     return ExperimentAuthorizer(server, ["bank"], lambda: KEY)
 
 
 @pytest.fixture
-def admission(server: Server, rights: ExperimentAuthorizer) -> AdmissionWebhook:
+def admission(server: FakeApiServer, rights: ExperimentAuthorizer) -> AdmissionWebhook:
     return AdmissionWebhook(server, OperatorPolicy(), rights, SystemClock())
 
 
@@ -71,83 +71,87 @@ def on_pods(namespace: str) -> Json:
     return {**SLOW, "targetPods": {"selector": {"app": "web"}, "namespace": namespace}}
 
 
-async def applied(admission: AdmissionWebhook, data: Json, who: Json, old: Json | None = None) -> Json:
-    """What the API server would store. Raises `Refused` with the answer of the webhook."""
-    request = {"uid": "u", "object": data, "oldObject": old, "userInfo": who}
-    answer = await admission.review({"apiVersion": "v1", "kind": "AdmissionReview", "request": request}, KEY)
-    found = answer["response"]
-    if not found["allowed"]:
-        raise Refused(found["status"]["message"])
+async def admit(admission: AdmissionWebhook, data: Json, user: Json, old: Json | None = None) -> Json:
+    """Return the resource as the API server would store it.
+
+    Raises:
+        Refused: The webhook denied the request. The error has the webhook's message.
+    """
+    request = {"uid": "u", "object": data, "oldObject": old, "userInfo": user}
+    review = await admission.review({"apiVersion": "v1", "kind": "AdmissionReview", "request": request}, KEY)
+    response = review["response"]
+    if not response["allowed"]:
+        raise Refused(response["status"]["message"])
     metadata = {"uid": "uid-1", "creationTimestamp": datetime.now(UTC).isoformat(), **data["metadata"]}
-    for change in json.loads(base64.b64decode(found.get("patch", "W10="))):
+    for change in json.loads(base64.b64decode(response.get("patch", "W10="))):
         value = change["value"]
-        one = value if change["path"] == "/metadata/annotations" else {APPLIED_BY_ANNOTATION: value}
-        metadata["annotations"] = {**metadata.get("annotations", {}), **one}
+        annotations = value if change["path"] == "/metadata/annotations" else {APPLIED_BY_ANNOTATION: value}
+        metadata["annotations"] = {**metadata.get("annotations", {}), **annotations}
     return {**data, "metadata": metadata}
 
 
-async def begun(rights: ExperimentAuthorizer, data: Json) -> str:
-    """For whom it is run."""
+async def authorized_user(rights: ExperimentAuthorizer, data: Json) -> str:
+    """Return the user on whose behalf the experiment would start."""
     return (await rights.authorize_start(data, to_document("ChaosOrchestration", data), [])).user
 
 
-async def test_an_experiment_is_run_for_who_has_applied_it(
+async def test_an_experiment_runs_as_the_user_who_applied_it(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await applied(admission, resource(SLOW), ANN)
-    assert await begun(rights, stored) == "ann"
+    stored = await admit(admission, resource(SLOW), ANN)
+    assert await authorized_user(rights, stored) == "ann"
     with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
-        await applied(admission, resource(SLOW), BOB)
+        await admit(admission, resource(SLOW), BOB)
     with pytest.raises(Refused, match="in the namespace bank"):
-        await applied(admission, resource(on_pods("bank")), BOB)
-    assert await begun(rights, await applied(admission, resource(on_pods("shop")), BOB)) == "bob"
+        await admit(admission, resource(on_pods("bank")), BOB)
+    assert await authorized_user(rights, await admit(admission, resource(on_pods("shop")), BOB)) == "bob"
 
 
-async def test_a_note_is_good_for_one_resource_with_these_words(
+async def test_the_applied_by_annotation_is_valid_only_for_its_resource_and_spec(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await applied(admission, resource(SLOW), ANN)
-    note = {"annotations": stored["metadata"]["annotations"]}
-    forged = json.loads(note["annotations"][APPLIED_BY_ANNOTATION])
+    stored = await admit(admission, resource(SLOW), ANN)
+    metadata = {"annotations": stored["metadata"]["annotations"]}
+    forged = json.loads(metadata["annotations"][APPLIED_BY_ANNOTATION])
     forged["who"]["user"] = "carol"
-    for other in (
+    for tampered in (
         {**stored, "spec": {"steps": [{**SLOW, "parameters": {"delayMs": 900}}]}},
         {**stored, "metadata": {**stored["metadata"], "name": "b"}},
         {**stored, "metadata": {**stored["metadata"], "creationTimestamp": "2024-01-15T08:00:00Z"}},
         {**stored, "metadata": {**stored["metadata"], "annotations": {APPLIED_BY_ANNOTATION: json.dumps(forged)}}},
     ):
         with pytest.raises(Refused, match="it is unknown who applied it"):
-            await begun(rights, other)
-    changed = await applied(admission, resource(on_pods("shop"), **note), BOB, stored)
-    assert await begun(rights, changed) == "bob"
+            await authorized_user(rights, tampered)
+    changed = await admit(admission, resource(on_pods("shop"), **metadata), BOB, stored)
+    assert await authorized_user(rights, changed) == "bob"
 
 
-async def test_who_changes_only_notes_is_not_who_has_applied_it(
+async def test_changing_only_annotations_keeps_the_original_user(
     rights: ExperimentAuthorizer, admission: AdmissionWebhook
 ) -> None:
-    stored = await applied(admission, resource(SLOW), ANN)
-    without = {**stored, "metadata": {**stored["metadata"], "annotations": {"a": "b"}}}
-    assert await begun(rights, await applied(admission, without, BOB, stored)) == "ann"
+    stored = await admit(admission, resource(SLOW), ANN)
+    reannotated = {**stored, "metadata": {**stored["metadata"], "annotations": {"a": "b"}}}
+    assert await authorized_user(rights, await admit(admission, reannotated, BOB, stored)) == "ann"
 
 
-async def test_rights_that_are_lost_end_what_they_allowed(
-    server: Server, rights: ExperimentAuthorizer, admission: AdmissionWebhook, monkeypatch: pytest.MonkeyPatch
+async def test_lost_permissions_revoke_the_authorization(
+    server: FakeApiServer, rights: ExperimentAuthorizer, admission: AdmissionWebhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stored = await applied(admission, resource(SLOW), ANN)
+    stored = await admit(admission, resource(SLOW), ANN)
     await rights.reauthorize(stored)
 
-    async def nobody_may(*_: object) -> Json:
+    async def deny_all(*_: object) -> Json:
         return {"status": {"allowed": False}}
 
-    monkeypatch.setattr(server, "request", nobody_may)
-    for asked in (rights.reauthorize(stored), begun(rights, stored)):
+    monkeypatch.setattr(server, "request", deny_all)
+    for authorization in (rights.reauthorize(stored), authorized_user(rights, stored)):
         with pytest.raises(Refused, match="ann may not"):
-            await asked
+            await authorization
 
 
-async def test_a_namespace_is_no_path(server: Server, admission: AdmissionWebhook) -> None:
+async def test_a_namespace_cannot_inject_a_path(server: FakeApiServer, admission: AdmissionWebhook) -> None:
     with pytest.raises(ValueError, match="invalid namespace name"):
-        await applied(admission, resource(SLOW, namespace="../../x/proxy/do?y="), ANN)
+        await admit(admission, resource(SLOW, namespace="../../x/proxy/do?y="), ANN)
     assert server.asked == []
 
 

@@ -1,4 +1,4 @@
-"""What is told of a machine on which a peer cannot run, or some faults do not work."""
+"""Tests of the preflight checks for machines on which a peer cannot run, or some faults do not work."""
 
 from __future__ import annotations
 
@@ -21,32 +21,33 @@ from raftchaos.onboarding.preflight import Check, check_disk, check_machine
 
 @pytest.fixture(autouse=True)
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The probes of the faults have tests of their own."""
+    """Treat all requirements of faults as met, since their checks have their own tests."""
     monkeypatch.setattr(capabilities, "check_requirement", lambda name: None)
     monkeypatch.setattr(preflight, "list_tcp_sockets", list)
 
 
-def found(folder: Path, running: bool = False, **more: str) -> dict[str, Check]:
-    free = {"listen": "127.0.0.1:1", "raft_listen": "127.0.0.1:2"}
-    settings = PeerSettings("node-1", folder, **{**free, **more})  # type: ignore[arg-type]
-    return {one.name: one for one in check_machine(settings, running)}
+def run_checks(folder: Path, running: bool = False, **overrides: str) -> dict[str, Check]:
+    free_addresses = {"listen": "127.0.0.1:1", "raft_listen": "127.0.0.1:2"}
+    settings = PeerSettings("node-1", folder, **{**free_addresses, **overrides})  # type: ignore[arg-type]
+    return {check.name: check for check in check_machine(settings, running)}
 
 
 def test_a_peer_can_run_where_the_tests_do(tmp_path: Path) -> None:
-    checks = found(tmp_path)
-    lacking = {one.name for one in checks.values() if one.state != "ok"}
-    assert lacking <= {"clock", "sandbox"}  # nobody keeps the clock of every machine, and not everybody is root
+    checks = run_checks(tmp_path)
+    failing = {check.name for check in checks.values() if check.state != "ok"}
+    # Not every machine synchronizes its clock, and the tests may not run as root.
+    assert failing <= {"clock", "sandbox"}
     assert REQUIREMENTS.keys() < checks.keys()
 
 
-def test_a_port_that_another_program_has_is_told_with_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_port_in_use_is_reported_with_its_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(preflight, "list_tcp_sockets", list_tcp_sockets)
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = format_address(*server.getsockname())
-        ports = found(tmp_path, listen=address)["ports"]
+        ports = run_checks(tmp_path, listen=address)["ports"]
         assert (ports.state, address in ports.found) == ("failed", True)
         assert not ports.found.startswith("another program")
-        assert "ports" not in found(tmp_path, running=True, listen=address)
+        assert "ports" not in run_checks(tmp_path, running=True, listen=address)
 
 
 def test_a_data_directory_that_cannot_be_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,27 +61,27 @@ def test_a_data_directory_that_cannot_be_used(tmp_path: Path, monkeypatch: pytes
 
 
 def test_a_package_that_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    wanted = ["aiohttp>=3.12", "no-such_thing>=1", "not-wanted; extra == 'plots'"]
-    monkeypatch.setattr(metadata, "requires", lambda name: wanted)
-    python = found(tmp_path)["Python"]
+    requirements = ["aiohttp>=3.12", "no-such_thing>=1", "not-wanted; extra == 'plots'"]
+    monkeypatch.setattr(metadata, "requires", lambda name: requirements)
+    python = run_checks(tmp_path)["Python"]
     assert (python.state, python.found.endswith("without no-such_thing")) == ("failed", True)
 
 
-def test_what_is_missing_is_told_once_with_all_faults_that_need_it(
+def test_a_missing_requirement_is_reported_once_with_all_faults_that_need_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lacking = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
-    monkeypatch.setattr(capabilities, "check_requirement", lacking.get)
-    checks = found(tmp_path)
-    users = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
+    missing = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
+    monkeypatch.setattr(capabilities, "check_requirement", missing.get)
+    checks = run_checks(tmp_path)
+    affected_faults = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
     assert checks["nftables"] == Check(
-        "nftables", "limited", "nft is not installed", users, REQUIREMENTS["nftables"].remedy
+        "nftables", "limited", "nft is not installed", affected_faults, REQUIREMENTS["nftables"].remedy
     )
     assert checks["systemd"].affects == ("process_restart of a unit",)
     assert "disk_throttle" in checks["cgroup2"].affects
     assert "ioController" not in checks
 
 
-def test_every_need_says_what_it_is_for() -> None:
-    for name, need in REQUIREMENTS.items():
-        assert need.also_needed_for or any(name in fault.needs for fault in FAULTS.values())
+def test_every_requirement_is_needed_by_something() -> None:
+    for name, requirement in REQUIREMENTS.items():
+        assert requirement.also_needed_for or any(name in fault.needs for fault in FAULTS.values())

@@ -1,4 +1,4 @@
-"""The commands that ask a peer, over real HTTP: what they show, and how they end."""
+"""Tests of the output and exit codes of commands that call a peer, over real HTTP."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
 
 
-async def test_a_hint_leads_to_the_peer_that_was_asked(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    done = await ask("node", "show", "none")
+async def test_a_hint_names_the_peer_that_was_called(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    result = await ask("node", "show", "none")
     peers = f"--peer http://{','.join(served.addresses)}"
-    assert done.err.endswith(f"; to see the nodes: `raftchaos node list {peers}`\n")
+    assert result.err.endswith(f"; to see the nodes: `raftchaos node list {peers}`\n")
     await ask("halt")
     assert f"`raftchaos resume {peers}` lifts the halt" in (await ask("status")).out
 
 
-def test_a_hint_names_the_peer_before_it_redirects() -> None:
-    told = text_with_peer(cli, "`raftchaos report t --experiment 1 > a.yaml`", "b:1")
-    assert told == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
+def test_the_peer_option_goes_before_a_shell_redirection() -> None:
+    hint = text_with_peer(cli, "`raftchaos report t --experiment 1 > a.yaml`", "b:1")
+    assert hint == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
     assert text_with_peer(cli, "\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", (
-        "in Markdown that is no command"
+        "escaped backticks do not mark a command in Markdown"
     )
 
 
-async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: ServedPeers, ask: AsyncCliRunner) -> None:
+async def test_a_fault_is_injected_as_a_task_and_reverted(served: ServedPeers, ask: AsyncCliRunner) -> None:
     settings = ["--set", "latencyMs=250", "--set", "proxy=payments", "--set", "pulse.activeSeconds=5"]
     settings += ["--set", "pulse.dormantSeconds=2", "--duration", "30"]
-    done = await ask("fault", "inject", "latency", "--node", "node-2", *settings, "-o", "json")
-    assert done.code == 0, done.err
-    task = served.peers[0].state.tasks[json.loads(done.out)["id"]]
+    result = await ask("fault", "inject", "latency", "--node", "node-2", *settings, "-o", "json")
+    assert result.code == 0, result.err
+    task = served.peers[0].state.tasks[json.loads(result.out)["id"]]
     (step,) = task.orchestration.steps
     assert task.targets == ("node-2",)
     assert step.duration_seconds == 30
@@ -47,68 +47,66 @@ async def test_a_fault_is_put_on_as_a_task_and_taken_back(served: ServedPeers, a
     assert step.faults[0].parameters["proxy"] == ["payments"]
     assert step.faults[0].parameters["pulse"]["dormantSeconds"] == 2
     run = f"{task.id}/1/0/node-2/1"
-    done = await ask("fault", "revert", run)
-    assert done.code == 0, done.err
+    result = await ask("fault", "revert", run)
+    assert result.code == 0, result.err
     assert served.peers[0].state.tasks[task.id].status == "reverting"
 
 
 @pytest.mark.parametrize("setting", ["latencyMs", "=5", "pulse..x=1"])
-async def test_a_setting_that_is_none(served: ServedPeers, ask: AsyncCliRunner, setting: str) -> None:
-    done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", setting)
-    assert done.code == 2
-    assert "expected NAME=VALUE" in done.err
+async def test_a_malformed_setting_is_refused(served: ServedPeers, ask: AsyncCliRunner, setting: str) -> None:
+    result = await ask("fault", "inject", "latency", "--node", "node-2", "--set", setting)
+    assert result.code == 2
+    assert "expected NAME=VALUE" in result.err
 
 
-async def test_a_parameter_that_is_none_is_refused_with_where_to_look(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latncyMs=5")
-    assert done.code == 2
-    assert "did you mean latencyMs?" in done.err
-    assert "raftchaos fault types" in done.err
+async def test_an_unknown_parameter_is_refused_with_a_hint(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    result = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latncyMs=5")
+    assert result.code == 2
+    assert "did you mean latencyMs?" in result.err
+    assert "raftchaos fault types" in result.err
     assert not served.peers[0].state.tasks
 
 
-async def test_a_problem_of_typed_words_is_told_in_these_words(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    done = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
-    assert done.err.startswith('error: latencyMs: found the text "fast", expected a number; ')
+async def test_a_problem_names_the_setting_as_it_was_typed(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    result = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
+    assert result.err.startswith('error: latencyMs: found the text "fast", expected a number; ')
 
 
-async def test_a_fault_by_hand_is_looked_at_before_it_is_put_on(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    unnamed = await ask("fault", "inject", "latency", "--dry-run")
-    assert (unnamed.code, "choose one or more of node-1, node-2, node-3" in unnamed.err) == (2, True)
-    done = await ask("fault", "inject", "latency", "--node", "node-2", "--dry-run")
-    assert (done.code, "runs on node-2; " in done.out) == (0, True), done.err
+async def test_inject_needs_a_node_and_supports_a_dry_run(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    without_node = await ask("fault", "inject", "latency", "--dry-run")
+    assert (without_node.code, "choose one or more of node-1, node-2, node-3" in without_node.err) == (2, True)
+    result = await ask("fault", "inject", "latency", "--node", "node-2", "--dry-run")
+    assert (result.code, "runs on node-2; " in result.out) == (0, True), result.err
     assert not served.peers[0].state.tasks
 
 
-async def test_what_is_on_is_listed_with_what_differs(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    for number, peer in enumerate(served.peers):  # a registered address has no port of the test
+async def test_fault_list_shows_active_unreadable_and_leftover_faults(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    for number, peer in enumerate(served.peers):  # The registered addresses do not have the test's ports yet.
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", served.addresses[number]))
     assert (await ask("fault", "list")).out == "no active faults\n"
     served.peers[1].seen = [ObservedFault("t/1/0/n/1", "latency", "proxy:a", True, "", {"touched": 3})]
-    done = await ask("fault", "list", "-o", "json")
-    assert done.code == 0, done.err
-    (fault,) = json.loads(done.out)["faults"]
+    result = await ask("fault", "list", "-o", "json")
+    assert result.code == 0, result.err
+    (fault,) = json.loads(result.out)["faults"]
     assert (fault["node"], fault["target"], fault["effect"]) == (served.peers[1].name, "proxy:a", {"touched": 3})
     served.peers[1].seen.append(ObservedFault("t/2/0/n/1", "custom", "plugin:p", True, ObservedFault.UNREADABLE))
-    done = await ask("fault", "list")
-    assert done.code == 0
-    assert "cannot be read back" in done.out
+    result = await ask("fault", "list")
+    assert result.code == 0
+    assert "cannot be read back" in result.out
     served.peers[1].seen.append(ObservedFault("stranger", "latency", "proxy:b", False, ObservedFault.LEFT_OVER))
-    done = await ask("fault", "list", "--node", served.peers[1].name)
-    assert done.code == 6
-    assert "leftOver" in done.out
+    result = await ask("fault", "list", "--node", served.peers[1].name)
+    assert result.code == 6
+    assert "leftOver" in result.out
     assert (await ask("fault", "list", "--node", "nobody")).code == 2
 
 
-async def test_a_node_that_is_silent_is_not_taken_for_one_without_faults(
-    served: ServedPeers, ask: AsyncCliRunner
-) -> None:
+async def test_an_unresponsive_node_is_not_reported_as_free_of_faults(served: ServedPeers, ask: AsyncCliRunner) -> None:
     for number, peer in enumerate(served.peers):
         address = served.addresses[number] if number != 1 else "127.0.0.1:1"
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
-    done = await ask("fault", "list")
-    assert (done.code, "no active faults" in done.out) == (4, False)
-    assert f"{served.peers[1].name} did not respond" in done.out
+    result = await ask("fault", "list")
+    assert (result.code, "no active faults" in result.out) == (4, False)
+    assert f"{served.peers[1].name} did not respond" in result.out
 
 
 @pytest.fixture
@@ -123,49 +121,49 @@ async def test_a_schedule_is_shown_with_the_verdicts_of_its_tasks(
 ) -> None:
     assert (await ask("run", nightly)).code == 0
     orchestration = served.peers[0].state.schedules["slow-payments"].orchestration
-    due = served.peers[0].state.schedules["slow-payments"].next_due_ms
-    served.log.append(commands.FireSchedule(TERM, "slow-payments", due, due + 1, orchestration))
-    (begun,) = served.peers[0].state.tasks
-    for shown in await ask("schedule", "show", "slow-payments"), await ask("schedule", "list"):
-        assert re.search(rf"{begun} +pending", shown.out), shown.out + shown.err
-    task = TaskDriver(served.log, begun)
-    task.plan("node-1", "node-2")
+    due_ms = served.peers[0].state.schedules["slow-payments"].next_due_ms
+    served.log.append(commands.FireSchedule(TERM, "slow-payments", due_ms, due_ms + 1, orchestration))
+    (task_id,) = served.peers[0].state.tasks
+    for result in await ask("schedule", "show", "slow-payments"), await ask("schedule", "list"):
+        assert re.search(rf"{task_id} +pending", result.out), result.out + result.err
+    driver = TaskDriver(served.log, task_id)
+    driver.plan("node-1", "node-2")
     for node in ("node-1", "node-2"):
-        task.start(node)
-        task.end(node)
-    task.finish()
-    shown = await ask("schedule", "show", "slow-payments")
-    assert re.search(rf"{begun} +observed", shown.out), shown.out
-    assert "(UTC), skipped while its last task runs" in shown.out
+        driver.start(node)
+        driver.end(node)
+    driver.finish()
+    result = await ask("schedule", "show", "slow-payments")
+    assert re.search(rf"{task_id} +observed", result.out), result.out
+    assert "(UTC), skipped while its last task runs" in result.out
 
 
 async def test_status(served: ServedPeers, ask: AsyncCliRunner) -> None:
-    done = await ask("status")
-    assert done.code == 0, done.err
+    result = await ask("status")
+    assert result.code == 0, result.err
     for word in (served.peers[0].cluster, "node-1 in term 3", "3 of 3 voters", "leader", "payments"):
-        assert word in done.out, (word, done.out)
+        assert word in result.out, (word, result.out)
     data = json.loads((await ask("status", "-o", "json")).out)
     assert data["leader"] == "node-1"
     assert [node["name"] for node in data["nodeList"]] == ["node-1", "node-2", "node-3"]
 
 
-async def test_without_a_quorum_reads_answer_and_writes_say_who_is_missing(
+async def test_without_a_quorum_reads_and_halts_succeed_and_writes_fail(
     served: ServedPeers, ask: AsyncCliRunner
 ) -> None:
     for peer in served.peers:
         peer.quorum = False
-    done = await ask("status")
-    assert done.code == 0
-    assert "no quorum" in done.out
-    assert "stale" in done.out
-    assert not done.err
+    result = await ask("status")
+    assert result.code == 0
+    assert "no quorum" in result.out
+    assert "stale" in result.out
+    assert not result.err
     assert "may be out of date: " in (await ask("node", "list")).err
-    done = await ask("node", "drain", "node-2", "-o", "json")
-    assert done.code == 3
-    assert json.loads(done.out)["code"] == "no-quorum"
-    done = await ask("halt", "--reason", "now")
-    assert done.code == 0
-    assert "no quorum" in done.out
+    result = await ask("node", "drain", "node-2", "-o", "json")
+    assert result.code == 3
+    assert json.loads(result.out)["code"] == "no-quorum"
+    result = await ask("halt", "--reason", "now")
+    assert result.code == 0
+    assert "no quorum" in result.out
 
 
 async def test_nodes(ask: AsyncCliRunner) -> None:
@@ -190,8 +188,8 @@ async def test_proxies(ask: AsyncCliRunner) -> None:
     added = await ask("proxy", "add", "web", "127.0.0.1:9101", "127.0.0.1:9001")
     assert added.code == 0, added.err
     assert "127.0.0.1:9101" in (await ask("proxy", "list")).out
-    taken = await ask("proxy", "add", "web", "127.0.0.1:9102", "127.0.0.1:9001")
-    assert taken.code == 5
+    duplicate = await ask("proxy", "add", "web", "127.0.0.1:9102", "127.0.0.1:9001")
+    assert duplicate.code == 5
     assert (await ask("proxy", "add", "web", "here", "127.0.0.1:9001")).code == 2
     assert (await ask("proxy", "remove", "web")).code == 0
     assert (await ask("proxy", "remove", "web")).code == 2
@@ -208,12 +206,12 @@ async def test_halt_and_resume(ask: AsyncCliRunner, experiment: str) -> None:
     assert (await ask("run", experiment)).code == 0
 
 
-async def test_as_many_tasks_can_be_listed_as_a_peer_gives(ask: AsyncCliRunner) -> None:
+async def test_the_task_list_limit_is_the_peers_maximum_page_size(ask: AsyncCliRunner) -> None:
     assert (await ask("task", "list", "--limit", str(limits.MAX_PAGE_SIZE))).code == 0
     assert (await ask("task", "list", "--limit", str(limits.MAX_PAGE_SIZE + 1))).code == 2
 
 
-async def test_tab_completes_what_the_peer_knows(
+async def test_the_shell_completes_tasks_nodes_and_fault_types(
     served: ServedPeers,
     ask: AsyncCliRunner,
     experiment: str,

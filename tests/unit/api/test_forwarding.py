@@ -1,4 +1,4 @@
-"""What only the peer of a node knows, asked of another peer."""
+"""Tests of requests that a peer forwards, because only the peer of another node can answer them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from tests.support.fakes.fake_peer import ServedPeers
 PROXY = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:1"}
 
 
-async def test_it_is_passed_to_the_peer_of_that_node_once(served: ServedPeers, http: aiohttp.ClientSession) -> None:
+async def test_a_request_is_forwarded_once_to_the_peer_of_the_node(
+    served: ServedPeers, http: aiohttp.ClientSession
+) -> None:
     async with http.post(f"{API}/proxies?node=node-2", json=PROXY) as response:
         assert response.status == 200
     assert served.peers[0].asked == [("node-2: POST /api/v1/proxies?node=node-2&passed=true", PROXY)]
@@ -24,7 +26,7 @@ async def test_it_is_passed_to_the_peer_of_that_node_once(served: ServedPeers, h
     assert len(served.peers[0].asked) == 1
 
 
-async def test_the_role_is_checked_before(secured: SecuredPeer) -> None:
+async def test_the_role_is_checked_before_forwarding(secured: SecuredPeer) -> None:
     operator = bearer_header(secured.token("operator"))
     assert (await secured.ask("POST", f"{API}/proxies?node=node-2", json=PROXY, headers=operator))[0] == 403
     assert (await secured.ask("GET", f"{API}/proxies?node=node-2"))[0] == 401

@@ -1,4 +1,4 @@
-"""The experiment of a weak spot does to a request what the search did, whatever the fault and the protocol."""
+"""Tests that a weak spot's experiment affects a request as the search did, for every fault and protocol."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.proxy.engine_driver import EngineDriver
 from tests.support.proxy.exploration_driver import NOW, OK, explore, get, trial_token
 from tests.support.report.exploration_reports import EXPLORATION_DOCUMENT, exploration_report, weak_spot
 
-KINDS: list[tuple[str, dict[str, Any]]] = [
+FAULT_CASES: list[tuple[str, dict[str, Any]]] = [
     ("blackhole", {}),
     ("grpc", {}),
     ("grpc", {"status": "RESOURCE_EXHAUSTED", "delayMs": 1500}),
@@ -36,53 +36,58 @@ KINDS: list[tuple[str, dict[str, Any]]] = [
     ("latency", {"latencyMs": 1500}),
     ("reset_peer", {"afterMs": 200}),
 ]
-Met = list[object]
-"""What a client has got after each second."""
+Observations = list[object]
+"""The state of a client's response after each second."""
 
 
-def request(faults: Sequence[TrafficFault]) -> Met:
+def request(faults: Sequence[TrafficFault]) -> Observations:
     driver = EngineDriver(list(faults), NOW)
-    met = Met()
+    observations = Observations()
     driver.client(get(f"baggage: {trial_token(1, 0)}"))
     if driver.sent[UPSTREAM] and driver.over is None:
         driver.service(OK)
     for _ in range(3):
-        met.append((driver.sent[DOWNSTREAM], driver.over))
+        observations.append((driver.sent[DOWNSTREAM], driver.over))
         driver.advance(1)
-    return met
+    return observations
 
 
-def call(faults: Sequence[TrafficFault]) -> Met:
+def call(faults: Sequence[TrafficFault]) -> Observations:
     wire = GrpcDriver()
-    met = Met()
+    observations = Observations()
     wire.driver.set_faults(*faults)
-    with contextlib.suppress(ProtocolError):  # the service is told that the call was cut
+    with contextlib.suppress(ProtocolError):  # The service learns that the call was aborted.
         wire.unary(baggage=trial_token(1, 0))
     for _ in range(3):
-        got = wire.got[0][1]
-        status = "14" if wire.driver.over else (got.head | got.trailers).get("grpc-status")
-        met.append((status, got.reset))
+        response = wire.got[0][1]
+        status = "14" if wire.driver.over else (response.head | response.trailers).get("grpc-status")
+        observations.append((status, response.reset))
         wire.driver.advance(1)
         wire.pump()
-    return met
+    return observations
 
 
 @pytest.mark.parametrize(("client", "calls"), [(request, 0), (call, 9), (request, 5), (call, 4)])
-@pytest.mark.parametrize(("type_", "parameters"), KINDS)
-def test_a_client_meets_the_same(
-    type_: str, parameters: dict[str, Any], client: Callable[[Sequence[TrafficFault]], Met], calls: int
+@pytest.mark.parametrize(("type_", "parameters"), FAULT_CASES)
+def test_a_client_observes_the_same_in_the_search_and_in_the_experiment(
+    type_: str, parameters: dict[str, Any], client: Callable[[Sequence[TrafficFault]], Observations], calls: int
 ) -> None:
-    assert {type_ for type_, _ in KINDS} == {*PER_REQUEST_TYPES}
-    kinds = json.dumps([{"name": "it", "type": type_, "parameters": parameters}])
+    assert {type_ for type_, _ in FAULT_CASES} == {*PER_REQUEST_TYPES}
+    faults_json = json.dumps([{"name": "it", "type": type_, "parameters": parameters}])
     findings = Findings(
         weak_spots=(weak_spot(0),), reach=(ProxyReach("prices", HeaderPropagation.ARRIVES, 9, 9, calls),)
     )
-    report = exploration_report(findings, EXPLORATION_DOCUMENT.replace("known: [[mail.slow]]", f"faults: {kinds}"))
+    report = exploration_report(
+        findings, EXPLORATION_DOCUMENT.replace("known: [[mail.slow]]", f"faults: {faults_json}")
+    )
     assert report.task.exploration is not None
     in_the_search = client(explore("prices", report.task.exploration.candidates[0]).active_parts(NOW))
-    (wanted,) = resolve(load_documents(as_yaml([regression_experiment(report, 1).document]), "again.yaml"))
-    again = client([FAULTS[one.type].from_parameters(one.parameters, 1) for one in wanted.steps[0].faults])
+    (experiment,) = resolve(load_documents(as_yaml([regression_experiment(report, 1).document]), "again.yaml"))
+    in_the_experiment = client(
+        [FAULTS[fault.type].from_parameters(fault.parameters, 1) for fault in experiment.steps[0].faults]
+    )
     assert in_the_search != client([])
-    if (type_, client) == ("reset_peer", call):  # one call has no connection of its own that could be reset later
-        del again[0], in_the_search[0]
-    assert again == in_the_search
+    # A single call has no connection of its own that could be reset later.
+    if (type_, client) == ("reset_peer", call):
+        del in_the_experiment[0], in_the_search[0]
+    assert in_the_experiment == in_the_search

@@ -1,4 +1,4 @@
-"""Orchestrations of mockforge.io."""
+"""Tests of importing mockforge.io orchestrations."""
 
 from __future__ import annotations
 
@@ -16,38 +16,43 @@ def test_orchestrations_in_both_spellings(snake: bool) -> None:
     step |= {"duration_seconds": 30} if snake else {"durationSeconds": 30}
     spec = {"name": "Slow network", "steps": [step]}
     document = spec if snake else {"apiVersion": "mockforge.io/v1", "kind": "ChaosOrchestration", "spec": spec}
-    [found] = spec_of(yaml.safe_dump(document))["steps"]
-    assert (found["scenario"], found["durationSeconds"], found["parameters"]["delayMs"]) == ("network_delay", 30, 300)
+    [imported_step] = spec_of(yaml.safe_dump(document))["steps"]
+    assert (imported_step["scenario"], imported_step["durationSeconds"], imported_step["parameters"]["delayMs"]) == (
+        "network_delay",
+        30,
+        300,
+    )
 
 
-def _file(*steps: dict[str, Any], **more: Any) -> str:
-    return yaml.safe_dump({"name": "x", "steps": list(steps), **more})
+def _file(*steps: dict[str, Any], **fields: Any) -> str:
+    return yaml.safe_dump({"name": "x", "steps": list(steps), **fields})
 
 
-def test_steps_are_done_where_they_say() -> None:
+def test_steps_keep_their_targets() -> None:
     services = [{"name": name, "selector": {"app": name}} for name in ("web", "cart")]
-    named = {"name": "a", "scenario": "cpu_stress", "parameters": {"targets": ["cart"]}}
-    chosen = {
+    by_name = {"name": "a", "scenario": "cpu_stress", "parameters": {"targets": ["cart"]}}
+    by_selector = {
         "name": "b",
         "scenario": "network_partition",
         "parameters": {"sourceSelector": "app=db", "hosts": ["web"]},
     }
     everywhere = {"name": "c", "scenario": "http_errors", "parameters": {"error_rate": 0.5}}
-    first, second, third = spec_of(_file(named, chosen, everywhere, targetServices=services))["steps"]
+    first, second, third = spec_of(_file(by_name, by_selector, everywhere, targetServices=services))["steps"]
     assert [service["name"] for service in first["targetServices"]] == ["cart"]
     assert second["targetPods"]["selector"] == {"app": "db"}
     assert [service["name"] for service in third["targetServices"]] == ["web", "cart"]
 
 
 @pytest.mark.parametrize(
-    ("said", "percent"), [({"packetLoss": 0.07}, 7), ({"packetLoss": 5}, 5), ({"packet_loss_percentage": 0.5}, 0.5)]
+    ("parameters", "percent"),
+    [({"packetLoss": 0.07}, 7), ({"packetLoss": 5}, 5), ({"packet_loss_percentage": 0.5}, 0.5)],
 )
-def test_a_percentage_is_no_share(said: dict[str, float], percent: float) -> None:
-    text = _file({"name": "a", "scenario": "packet_loss", "parameters": {"hosts": ["db"], **said}})
+def test_packet_loss_is_converted_to_a_percentage(parameters: dict[str, float], percent: float) -> None:
+    text = _file({"name": "a", "scenario": "packet_loss", "parameters": {"hosts": ["db"], **parameters}})
     assert faults_of(text) == [("packet_loss", {"hosts": "db", "percent": percent})]
 
 
-def test_a_partition_without_an_other_end_cuts_nothing_off() -> None:
+def test_a_partition_without_hosts_cuts_nothing_off() -> None:
     text = _file({"name": "a", "scenario": "network_partition"})
     assert faults_of(text)[0][1]["hosts"] == "set-the-hosts.invalid"
     assert "neither pods nor hosts" in next(iter(import_and_validate(text).remarks.lost)).text

@@ -1,4 +1,4 @@
-"""The language of documents itself: what a part says of its fields is what the checker and the schema know."""
+"""Tests of `SpecModel`: the validator and the JSON schema both follow the annotations of its fields."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ Even = Annotated[int, Meta(ge=0, le=10), Constraint(lambda number: number % 2 ==
 
 
 class Inner(SpecModel):
-    """A part of a part."""
+    """A nested model."""
 
     size: Annotated[Even, "How large."]
 
 
 class Outer(SpecModel):
-    """A part."""
+    """A top-level model."""
 
     names: Annotated[list[str], Meta(max_length=2), ONE_OR_MORE, "Names."] = field(default_factory=list)
     inner: Annotated[Inner | None, "More."] = None
@@ -64,20 +64,20 @@ def test_a_problem_has_its_path_code_and_facts(fields: dict[str, Any], path: str
     assert {name: problem[name] for name in facts} == facts
 
 
-def test_all_problems_are_told_at_once() -> None:
+def test_all_problems_are_reported_at_once() -> None:
     with pytest.raises(InvalidDocument) as caught:
         parse_model_or_raise(Outer, {"names": [1, 2], "inner": {"size": -1, "sizes": 1}})
     paths = {problem["path"] for problem in caught.value.details["problems"]}
     assert paths == {"names[0]", "names[1]", "inner.size", "inner.sizes"}
 
 
-def test_what_fits_is_complete_and_fits_again() -> None:
-    whole = parse_model_or_raise(Outer, {"names": "a", "either": {"size": 2}}).to_document()
-    assert whole == {"names": ["a"], "either": {"size": 2}}
-    assert parse_model_or_raise(Outer, whole).to_document() == whole
+def test_a_valid_model_survives_a_round_trip_through_its_document() -> None:
+    document = parse_model_or_raise(Outer, {"names": "a", "either": {"size": 2}}).to_document()
+    assert document == {"names": ["a"], "either": {"size": 2}}
+    assert parse_model_or_raise(Outer, document).to_document() == document
 
 
-def test_the_schema_says_the_same() -> None:
+def test_the_json_schema_follows_the_annotations() -> None:
     schema = schema_of(Outer)
     assert list(schema["properties"]) == ["names", "inner", "either"]
     assert schema["properties"]["inner"]["properties"]["size"] == {
@@ -88,9 +88,9 @@ def test_the_schema_says_the_same() -> None:
     }
 
 
-def test_a_field_without_a_text_is_refused_at_once() -> None:
-    class Silent(SpecModel):
+def test_a_field_without_a_description_is_refused() -> None:
+    class Undescribed(SpecModel):
         name: str
 
     with pytest.raises(TypeError, match=r"Silent\.name needs a description"):
-        document_fields(Silent)
+        document_fields(Undescribed)

@@ -1,4 +1,4 @@
-"""Commands that submit tasks and follow them: run, and what watches, ends or pauses a task."""
+"""Tests of the commands that submit, follow, pause and cancel tasks."""
 
 from __future__ import annotations
 
@@ -19,50 +19,50 @@ from tests.support.waiting import until
 
 
 async def test_a_dry_run_submits_nothing(served: ServedPeers, ask: AsyncCliRunner, experiment: str) -> None:
-    done = await ask("run", experiment, "--dry-run")
-    assert done.code == 0, done.err
-    assert "node-1, node-2" in done.out
-    assert "latency (latencyMs 100) " in done.out
-    assert "faults on at most 2 of 3 nodes at once" in done.out
-    assert "would be accepted" in done.out
+    result = await ask("run", experiment, "--dry-run")
+    assert result.code == 0, result.err
+    assert "node-1, node-2" in result.out
+    assert "latency (latencyMs 100) " in result.out
+    assert "faults on at most 2 of 3 nodes at once" in result.out
+    assert "would be accepted" in result.out
     assert not served.peers[0].state.tasks
 
 
-async def test_a_dry_run_of_what_would_be_refused(ask: AsyncCliRunner, tmp_path: Path) -> None:
+async def test_a_dry_run_reports_a_refusal(ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "nobody.yaml"
     file.write_text(LATENCY_EXPERIMENT.replace("node-1, node-2", "node-9"))
-    done = await ask("run", str(file), "--dry-run")
-    assert done.code == 5
-    assert "node-9" in done.out
+    result = await ask("run", str(file), "--dry-run")
+    assert result.code == 5
+    assert "node-9" in result.out
 
 
 async def test_run_wait_follows_the_task_to_its_verdict(
     served: ServedPeers, ask: AsyncCliRunner, experiment: str
 ) -> None:
-    waiting = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running", "-o", "json"))
-    state = served.peers[0]
-    await until(lambda: state.state.tasks)
-    driver = TaskDriver(served.log, next(iter(state.state.tasks)))
+    run_command = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running", "-o", "json"))
+    peer = served.peers[0]
+    await until(lambda: peer.state.tasks)
+    driver = TaskDriver(served.log, next(iter(peer.state.tasks)))
     driver.plan("node-1", "node-2")
     for node in ("node-1", "node-2"):
         driver.start(node)
         driver.end(node)
     driver.finish()
-    done = await asyncio.wait_for(waiting, 20)
-    assert done.code == 0, done.err
-    (task,) = json.loads(done.out)["tasks"]
+    result = await asyncio.wait_for(run_command, 20)
+    assert result.code == 0, result.err
+    (task,) = json.loads(result.out)["tasks"]
     assert task["verdict"] == "observed"
-    shown = await ask("task", "show", task["id"])
+    show_result = await ask("task", "show", task["id"])
     for word in ("slow", "node-2", "succeeded", "verdict observed"):
-        assert word in shown.out, (word, shown.out)
+        assert word in show_result.out, (word, show_result.out)
     assert task["id"] in (await ask("task", "list")).out
 
 
-async def test_waiting_has_an_end_and_the_task_goes_on(ask: AsyncCliRunner, experiment: str) -> None:
-    done = await ask("run", experiment, "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
-    assert done.code == 4
-    assert "task cancel" in done.err
-    task = json.loads(done.out)["details"]["task"]
+async def test_the_task_continues_after_the_wait_times_out(ask: AsyncCliRunner, experiment: str) -> None:
+    result = await ask("run", experiment, "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
+    assert result.code == 4
+    assert "task cancel" in result.err
+    task = json.loads(result.out)["details"]["task"]
     assert json.loads((await ask("task", "show", task, "-o", "json")).out)["id"] == task
 
 
@@ -71,33 +71,35 @@ async def test_a_wait_for_several_tasks_names_those_that_were_not_waited_for(
 ) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
-    done = await ask("run", str(file), "--together", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
-    assert done.code == 4
-    problem = json.loads(done.out)
+    result = await ask("run", str(file), "--together", "--wait", "--keep-running", "--timeout", "0.2", "-o", "json")
+    assert result.code == 4
+    problem = json.loads(result.out)
     (other,) = problem["details"]["others"]
     assert other.startswith("slower-payments-")
     assert f"also still running: {other}" in problem["hint"]
 
 
-async def test_a_wait_whose_peers_are_gone_says_that_the_task_goes_on(
+async def test_a_wait_that_loses_its_peers_says_how_to_watch_the_task(
     served: ServedPeers,
     ask: AsyncCliRunner,
     experiment: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    opened = Client.__init__
-    monkeypatch.setattr(Client, "__init__", lambda self, peers, **more: opened(self, peers, timeout=0.3, **more))
-    waiting = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running"))
+    original_init = Client.__init__
+    monkeypatch.setattr(
+        Client, "__init__", lambda self, peers, **options: original_init(self, peers, timeout=0.3, **options)
+    )
+    run_command = asyncio.create_task(ask("run", experiment, "--wait", "--keep-running"))
     await until(lambda: served.peers[0].state.tasks)
-    for place in range(len(served.peers)):
-        await served.stop(place)
-    done = await asyncio.wait_for(waiting, 30)
-    assert done.code == 3, done.err
-    assert f"raftchaos task watch {next(iter(served.peers[0].state.tasks))}" in done.err
+    for index in range(len(served.peers)):
+        await served.stop(index)
+    result = await asyncio.wait_for(run_command, 30)
+    assert result.code == 3, result.err
+    assert f"raftchaos task watch {next(iter(served.peers[0].state.tasks))}" in result.err
 
 
 async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: ServedPeers, experiment: str) -> None:
-    words = (
+    arguments = (
         "-m",
         "raftchaos.cli.main",
         "run",
@@ -110,15 +112,16 @@ async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: ServedP
     )
     process = await asyncio.create_subprocess_exec(
         sys.executable,
-        *words,
+        *arguments,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a shell's background job ignores it
     )
     assert process.stderr is not None
-    first = await asyncio.wait_for(process.stderr.readline(), 20)  # it waits, and shows the task
+    # The command shows the task once it is waiting.
+    first_line = await asyncio.wait_for(process.stderr.readline(), 20)
     task = next(iter(served.peers[0].state.tasks))
-    assert task in first.decode()
+    assert task in first_line.decode()
     process.send_signal(signal.SIGINT)
     out, err = await asyncio.wait_for(process.communicate(), 20)
     assert process.returncode == 130
@@ -149,9 +152,13 @@ async def test_watch_writes_events_as_they_come(
     task = next(iter(served.peers[0].state.tasks))
     streams: list[str] = []
     for peer in served.peers:
-        told = peer.events
-        monkeypatch.setattr(peer, "events", lambda after, told=told: streams.append(str(after)) or told(after))
-    watching = asyncio.create_task(ask("task", "watch", task, "-o", "json"))
+        original_events = peer.events
+        monkeypatch.setattr(
+            peer,
+            "events",
+            lambda after, original_events=original_events: streams.append(str(after)) or original_events(after),
+        )
+    watch_command = asyncio.create_task(ask("task", "watch", task, "-o", "json"))
     driver = TaskDriver(served.log, task)
     await until(lambda: streams)
     driver.plan("node-1", "node-2")
@@ -159,16 +166,17 @@ async def test_watch_writes_events_as_they_come(
         driver.start(node)
         driver.end(node, touched=0)
     driver.finish()
-    done = await asyncio.wait_for(watching, 20)
-    assert done.code == 4, done.err  # nothing was touched, so nothing was shown
-    events = [json.loads(line) for line in done.out.splitlines()]
+    result = await asyncio.wait_for(watch_command, 20)
+    assert result.code == 4, result.err  # The faults touched nothing, so the task is inconclusive.
+    events = [json.loads(line) for line in result.out.splitlines()]
     assert {event["type"] for event in events} >= {"runStatus", "taskStatus"}
     assert (events[-1]["type"], events[-1]["task"]["verdict"]) == ("task", "inconclusive")
-    again = await ask("task", "watch", task, "-o", "json")  # it has ended: only the task is told
-    assert [json.loads(line)["task"]["id"] for line in again.out.splitlines()] == [task]
+    # The task has ended, so only the task itself is printed.
+    second_result = await ask("task", "watch", task, "-o", "json")
+    assert [json.loads(line)["task"]["id"] for line in second_result.out.splitlines()] == [task]
 
 
-async def test_several_run_one_after_another_and_end_in_one_table_and_one_report(
+async def test_several_experiments_run_in_turn_and_share_one_table_and_one_report(
     served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     (tmp_path / "peer.yaml").write_text("name: shop\n")
@@ -176,14 +184,14 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
     for name in touches:
         (tmp_path / f"{name}.yaml").write_text(LATENCY_EXPERIMENT.replace("slow-payments", name))
     reports = tmp_path / "report.xml"
-    waiting = asyncio.create_task(ask("run", str(tmp_path), "--report", str(reports)))
+    run_command = asyncio.create_task(ask("run", str(tmp_path), "--report", str(reports)))
 
-    def under_way() -> list[str]:
+    def pending_task_ids() -> list[str]:
         return [key for key, task in served.peers[0].state.tasks.items() if task.status == "pending"]
 
     for name, touched in touches.items():
-        await until(under_way)
-        (task,) = under_way()
+        await until(pending_task_ids)
+        (task,) = pending_task_ids()
         assert task.startswith(f"{name}-")
         driver = TaskDriver(served.log, task)
         driver.plan("node-1", "node-2")
@@ -191,9 +199,9 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
             driver.start(node)
             driver.end(node, touched=touched)
         driver.finish()
-    done = await asyncio.wait_for(waiting, 20)
-    assert done.code == 4, done.err
-    assert [line.split()[:2] for line in done.out.splitlines() if line.startswith(" slow")] == [
+    result = await asyncio.wait_for(run_command, 20)
+    assert result.code == 4, result.err
+    assert [line.split()[:2] for line in result.out.splitlines() if line.startswith(" slow")] == [
         ["slow-payments", "observed"],
         ["slower-payments", "inconclusive"],
     ]
@@ -205,9 +213,9 @@ async def test_several_run_one_after_another_and_end_in_one_table_and_one_report
 async def test_two_orchestrations_together(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
-    done = await ask("run", str(file), "--together", "-o", "json")
-    assert done.code == 0, done.err
-    assert len(json.loads(done.out)["tasks"]) == 2
+    result = await ask("run", str(file), "--together", "-o", "json")
+    assert result.code == 0, result.err
+    assert len(json.loads(result.out)["tasks"]) == 2
     assert len(served.peers[0].state.tasks) == 2
 
 
@@ -217,23 +225,23 @@ async def test_run_wait_leaves_nothing_behind_if_only_a_part_is_accepted(
     file = tmp_path / "two.yaml"
     refused = LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments").replace("node-1, node-2", "node-9")
     file.write_text(f"{LATENCY_EXPERIMENT}---\n{refused}")
-    waiting = asyncio.create_task(ask("run", str(file), "--wait", "--together"))
-    state = served.peers[0]
-    await until(lambda: any(task.status == "reverting" for task in state.state.tasks.values()))
-    TaskDriver(served.log, next(iter(state.state.tasks))).finish()
-    done = await asyncio.wait_for(waiting, 20)
-    assert done.code == 5
-    assert "all faults are reverted" in done.err
-    assert "node-9" in done.err
+    run_command = asyncio.create_task(ask("run", str(file), "--wait", "--together"))
+    peer = served.peers[0]
+    await until(lambda: any(task.status == "reverting" for task in peer.state.tasks.values()))
+    TaskDriver(served.log, next(iter(peer.state.tasks))).finish()
+    result = await asyncio.wait_for(run_command, 20)
+    assert result.code == 5
+    assert "all faults are reverted" in result.err
+    assert "node-9" in result.err
 
 
-async def test_who_waits_for_a_schedule_is_told_that_it_does_not_run_now(
+async def test_waiting_for_a_schedule_is_refused_with_a_hint_to_trigger_it(
     served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     file = tmp_path / "nightly.yaml"
     file.write_text(f"{LATENCY_EXPERIMENT}  schedule: 0 2 * * *\n")
-    done = await ask("run", str(file), "--wait")
-    assert (done.code, "raftchaos schedule trigger slow-payments" in done.err) == (2, True)
+    result = await ask("run", str(file), "--wait")
+    assert (result.code, "raftchaos schedule trigger slow-payments" in result.err) == (2, True)
     assert not served.peers[0].state.schedules
     assert (await ask("run", str(file))).code == 0
     assert list(served.peers[0].state.schedules) == ["slow-payments"]
@@ -245,12 +253,12 @@ async def test_a_file_of_scenarios_alone_runs_nothing(ask: AsyncCliRunner, tmp_p
         "apiVersion: raftchaos.io/v1\nkind: ChaosScenario\nmetadata: {name: slow}\n"
         "spec: {faults: [{type: latency, parameters: {latencyMs: 300}}]}\n"
     )
-    done = await ask("run", str(file))
-    assert done.code == 2
-    assert "ChaosOrchestration" in done.err
+    result = await ask("run", str(file))
+    assert result.code == 2
+    assert "ChaosOrchestration" in result.err
 
 
-async def test_scenarios_of_another_file_travel_with_the_orchestration(
+async def test_scenarios_of_another_file_are_submitted_with_the_orchestration(
     served: ServedPeers,
     ask: AsyncCliRunner,
     tmp_path: Path,
@@ -271,12 +279,12 @@ async def test_a_task_is_found_by_the_beginning_of_its_id(
     served: ServedPeers, ask: AsyncCliRunner, experiment: str
 ) -> None:
     first, second = [json.loads((await ask("run", experiment, "-o", "json")).out)["tasks"][0]["id"] for _ in range(2)]
-    several = await ask("task", "cancel", "slow-")
-    assert (several.code, "2 task ids begin with 'slow-'" in several.err) == (2, True)
+    ambiguous = await ask("task", "cancel", "slow-")
+    assert (ambiguous.code, "2 task ids begin with 'slow-'" in ambiguous.err) == (2, True)
     assert "2 task ids begin with 'slow-'" in (await ask("analytics", "impact", "slow-")).err
     assert json.loads((await ask("task", "show", "slow-payments", "-o", "json")).out)["id"] in (first, second)
-    done = await ask("task", "cancel", next(filter(lambda part: not second.startswith(part), accumulate(first))))
-    assert done.code == 0, done.err
+    result = await ask("task", "cancel", next(filter(lambda prefix: not second.startswith(prefix), accumulate(first))))
+    assert result.code == 0, result.err
     assert [served.peers[0].state.tasks[task].status for task in (first, second)] == ["reverting", "pending"]
     assert (await ask("task", "show", "nothing-like-it")).code == 2
     assert "`raftchaos task list --peer" in (await ask("fault", "revert", "nothing-like-it")).err

@@ -1,4 +1,4 @@
-"""Nothing that a peer answers says what an experiment is to keep to itself."""
+"""Tests that the API's responses do not disclose the secrets of an experiment."""
 
 from __future__ import annotations
 
@@ -40,41 +40,49 @@ SPEC: dict[str, Any] = {
 }
 
 
-async def test_no_answer_has_a_secret_of_an_experiment(
+async def test_no_response_contains_a_secret_of_an_experiment(
     served: ServedPeers, http: aiohttp.ClientSession, document: dict[str, object]
 ) -> None:
     peer = served.peers[0]
-    said = {}
+    bodies = {}
     events: list[object] = []
     peer.machine.events.subscribe(events.append)
-    asked = {"document": {**document, "spec": SPEC}, "id": "t"}
+    submission = {"document": {**document, "spec": SPEC}, "id": "t"}
     for path in ("/api/v1/tasks/preview", "/api/v1/tasks"):
-        async with http.post(path, json=asked if path.endswith("tasks") else {"document": asked["document"]}) as one:
-            said[path] = await one.text()
-            assert one.status < 300, said[path]
+        async with http.post(
+            path, json=submission if path.endswith("tasks") else {"document": submission["document"]}
+        ) as response:
+            bodies[path] = await response.text()
+            assert response.status < 300, bodies[path]
 
-    async def ask_all() -> None:
+    async def get_all_routes() -> None:
         for route in ROUTES:
             if route.method == "GET" and not route.path.endswith("/events"):
                 path = route.path.format(id="t", name="node-1", metric="requests", file="index.html")
-                async with http.get(path) as one:
-                    said[f"{path} {len(said)}"] = (await one.read()).decode(errors="replace")
+                async with http.get(path) as response:
+                    bodies[f"{path} {len(bodies)}"] = (await response.read()).decode(errors="replace")
 
-    await ask_all()
+    await get_all_routes()
     driver = TaskDriver(served.log, "t")
     driver.plan("node-1")
     driver.start("node-1")
     driver.end("node-1")
     driver.finish()
-    before = peer.machine.previous_state
-    asked_for = TaskWithRuns(before.tasks["t"], tuple(before.runs_of("t")))
-    peer.kept["t"] = build_record("node-1", "0.1.0", asked_for, served.log.now_ms, (), ())
-    await ask_all()
-    assert {path.split()[0] for path, text in said.items() if SECRET in text} == {"/api/v1/backup"}, "only for admins"
-    assert SECRET not in repr(events)
-    assert SECRET in repr(before.tasks["t"].orchestration), "peers need it to work"
-    (report,) = (
-        text for path, text in said.items() if path.startswith("/api/v1/tasks/t/report") and "sentence" in text
+    previous_state = peer.machine.previous_state
+    task_with_runs = TaskWithRuns(previous_state.tasks["t"], tuple(previous_state.runs_of("t")))
+    peer.kept["t"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), ())
+    await get_all_routes()
+    assert {path.split()[0] for path, text in bodies.items() if SECRET in text} == {"/api/v1/backup"}, (
+        "only the backup, which is for admins, has the secret"
     )
-    for shown in ('"Authorization":"(hidden)"', "http://(hidden)@shop:80/cart?(hidden)", '["check","(hidden)"]'):
-        assert shown in report
+    assert SECRET not in repr(events)
+    assert SECRET in repr(previous_state.tasks["t"].orchestration), "the peers need the secret to run the experiment"
+    (report,) = (
+        text for path, text in bodies.items() if path.startswith("/api/v1/tasks/t/report") and "sentence" in text
+    )
+    for redacted_text in (
+        '"Authorization":"(hidden)"',
+        "http://(hidden)@shop:80/cart?(hidden)",
+        '["check","(hidden)"]',
+    ):
+        assert redacted_text in report

@@ -1,0 +1,261 @@
+"""Tests of `raftchaos init` and `raftchaos doctor`, as run by a new user who has no cluster yet."""
+
+from __future__ import annotations
+
+import fcntl
+import io
+import json
+import os
+import pwd
+import re
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import yaml
+
+from raftchaos.cli import init_prompts
+from raftchaos.config import peer_settings, read_config
+from raftchaos.files import open_lock
+from raftchaos.onboarding import peer
+from raftchaos.onboarding.dependencies import Socket
+from raftchaos.subprocesses.local_peer import free_port
+from tests.support.cli import CliResult
+
+INIT_OPTIONS = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")
+
+
+@pytest.fixture(autouse=True)
+def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Socket]:
+    """The sockets that the commands see on this machine. The list starts empty."""
+    visible_sockets: list[Socket] = []
+    for module in (peer, init_prompts):
+        monkeypatch.setattr(module, "sockets", lambda: visible_sockets)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    return visible_sockets
+
+
+class FakeTerminal(io.StringIO):
+    """Standard input that claims to be a terminal and contains what the user types."""
+
+    def isatty(self) -> bool:
+        return True
+
+
+def test_without_a_terminal_every_missing_option_is_named(
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    result = raftchaos("init", "--below-ms", "5")
+    assert (result.code, "to ask for --service, --depends-on;" in result.err) == (2, True), result.err
+
+
+def test_the_generated_files_are_valid_and_not_overwritten(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
+    result = raftchaos("init", *INIT_OPTIONS, "-o", "json")
+    assert result.code == 0, result.err
+    assert "the service is not healthy" in result.err
+    assert "cannot relay to 127.0.0.1:2" in result.err
+    output = json.loads(result.out)
+    assert output["proxies"] == [{"name": "port-2", "listen": "127.0.0.1:10002", "upstream": "127.0.0.1:2"}]
+    assert read_config(Path("chaos/peer.yaml"))["proxies"] == output["proxies"]
+    assert raftchaos("validate", *output["files"][1:]).code == 0
+    assert raftchaos("run", "chaos/peer.yaml").code == 2
+    original_texts = {file: Path(file).read_text() for file in output["files"]}
+    second_result = raftchaos("init", *INIT_OPTIONS[:-1], "700")
+    assert (second_result.code, "--force" in second_result.err) == (5, True)
+    assert {file: Path(file).read_text() for file in output["files"]} == original_texts
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "expected"),
+    [
+        ("latencyMs", "300ms", "milliseconds: write 300"),
+        ("latencyMs", "1.5 s", "milliseconds: write 1500"),
+        ("durationSeconds", "2m", "seconds: write 120"),
+        ("durationSeconds", "500ms", "seconds: write 0.5"),
+        ("durationSeconds", "2 days", "seconds, without the unit"),
+        ("scenario", "lateny", "in the same files (did you mean latency?)"),
+    ],
+)
+def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
+    raftchaos: Callable[..., CliResult], field: str, value: str, expected: str
+) -> None:
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": 3, "parameters": {"latencyMs": 1}}
+    text = re.sub(f'"{field}": [^,}}]+', f'"{field}": "{value}"', json.dumps({"steps": [step]}))
+    head = "apiVersion: raftchaos.io/v1\nkind: ChaosOrchestration\nmetadata: {name: slow}"
+    Path("my file.yaml").write_text(f"{head}\nspec: {text}")
+    (error,) = raftchaos("run", "my file.yaml", "--wait").err.splitlines()
+    assert error.startswith("error: my file.yaml:4: ")
+    assert error.endswith(f"{expected}; correct the file, then run it again: `raftchaos run 'my file.yaml' --wait`")
+
+
+SLOW_EXPERIMENT = "chaos/experiments/port-2-slow.yaml"
+RUN_COMMAND = f"raftchaos run {SLOW_EXPERIMENT}"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "edit", "expected", "command"),
+    [
+        (f"run {SLOW_EXPERIMENT}", ("latencyMs", "latencyMS"), "of latency (did you mean latencyMs?)", RUN_COMMAND),
+        (f"run {SLOW_EXPERIMENT}", ("io/v1", "io/v1alpha1"), "expected raftchaos.io/v1", RUN_COMMAND),
+        (f"run {SLOW_EXPERIMENT}", ("    type: ", "   type: "), "check the indentation", RUN_COMMAND),
+        (f"run {SLOW_EXPERIMENT} --wiat", None, "no such option", f"{RUN_COMMAND} --wait"),
+        (f"run {SLOW_EXPERIMENT} --report a.pdf", None, "'a.pdf'", "raftchaos run --help"),
+        (f"run {SLOW_EXPERIMENT} --set region", None, "NAME=VALUE", "raftchaos run --help"),
+        (f"rnu {SLOW_EXPERIMENT}", None, "no command 'rnu'", RUN_COMMAND),
+        ("run port2-slow.yml", None, "cannot be read", RUN_COMMAND),
+        ("run experiments", None, "another folder", "cd chaos && raftchaos run experiments"),
+        ("run nowhere/x.yaml", None, "cannot be read", "raftchaos init"),
+        ("run chaos/peer.yaml", None, "contains peer settings", "raftchaos run chaos/experiments"),
+        ("run", None, "missing argument", "raftchaos run --help"),
+        ("init", None, "no terminal", "raftchaos init --help"),
+        ("stop", None, "no command 'stop'", "raftchaos halt"),
+        ("inject latency", None, "no command 'inject'", "raftchaos fault inject latency"),
+        ("fault injct latency", None, "no command 'injct'", "raftchaos fault inject latency"),
+        ("halt --peer 127.0.0.1:1", None, "no peer responded", "raftchaos fault revert --all"),
+        ("peer --config chaos/peer.yaml", ("name: ", "nmae: "), "unknown setting", "raftchaos peer --help"),
+    ],
+)
+def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
+    raftchaos: Callable[..., CliResult], arguments: str, edit: tuple[str, str] | None, expected: str, command: str
+) -> None:
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    if edit:
+        file = Path(arguments.split()[-1])
+        file.write_text(file.read_text().replace(*edit, 1))
+    (error_line,) = raftchaos(*arguments.split()).err.splitlines()
+    assert re.fullmatch(f"error: .*{re.escape(expected)}.*`{re.escape(command)}`", error_line)
+    assert not re.search(r"[.?!][ ;]", error_line), "it is one sentence"
+
+
+def test_the_peer_to_start_is_that_of_the_project(
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Ignore the peers of other tests.
+    monkeypatch.setattr("raftchaos.client.endpoints.local_peer_addresses", list)
+    assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")
+
+
+def test_several_problems_keep_a_line_each(raftchaos: Callable[..., CliResult]) -> None:
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    Path(SLOW_EXPERIMENT).write_text(
+        Path(SLOW_EXPERIMENT).read_text().replace(": 200\n", ": 200ms\n").replace(": 30\n", ": 30s\n")
+    )
+    head, *problems, hint = raftchaos("run", SLOW_EXPERIMENT).err.splitlines()
+    assert (head, len(problems)) == (f"error: 2 problems in {SLOW_EXPERIMENT}", 2)
+    assert hint == f"hint: correct the file, then run it again: `{RUN_COMMAND}`"
+
+
+def test_adding_a_dependency_keeps_the_existing_peer_settings(raftchaos: Callable[..., CliResult]) -> None:
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    file = Path("chaos/peer.yaml")
+    file.write_text(file.read_text().replace("10002", "10077") + "listen: 127.0.0.1:7999\n")
+    result = raftchaos("init", *INIT_OPTIONS[:2], *INIT_OPTIONS[4:], "--depends-on", "127.0.0.1:6379", "--force")
+    assert result.code == 0, result.err
+    config = read_config(file)
+    assert [proxy["listen"] for proxy in config["proxies"]] == ["127.0.0.1:10077", "127.0.0.1:16379"]
+    assert config["listen"] == "127.0.0.1:7999"
+
+
+def test_init_asks_to_restart_a_running_peer(raftchaos: Callable[..., CliResult]) -> None:
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    data_dir = peer_settings({}, read_config(Path("chaos/peer.yaml"))).data_dir
+    (data_dir / "raft").mkdir(parents=True)
+    lock = open_lock(data_dir / "lock")
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    result = raftchaos("init", *INIT_OPTIONS, "--force")
+    os.close(lock)
+    assert (result.code, "1. Restart the peer" in result.out) == (0, True), result
+
+
+def test_init_warns_of_a_proxy_that_others_can_reach(raftchaos: Callable[..., CliResult]) -> None:
+    Path("chaos").mkdir()
+    proxy = '{name: cache, listen: "0.0.0.0:10002", upstream: "127.0.0.1:2"}'
+    Path("chaos/peer.yaml").write_text(f"proxies: [{proxy}]\n")
+    assert "anyone who can connect to 0.0.0.0:10002" in raftchaos("init", *INIT_OPTIONS, "--force").err
+
+
+def test_init_avoids_ports_that_are_in_use(raftchaos: Callable[..., CliResult], quiet_machine: list[Socket]) -> None:
+    quiet_machine += [Socket(("::", port), None, None) for port in (7481, 7483, 10002)]
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    config = read_config(Path("chaos/peer.yaml"))
+    assert (config["listen"], config["raft-listen"]) == ("127.0.0.1:7484", "127.0.0.1:7485")
+    assert config["proxies"][0]["listen"] == "127.0.0.1:10003"
+
+
+@pytest.mark.parametrize("connected", [True, False])
+def test_init_prompts_for_missing_options(
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, quiet_machine: list[Socket], connected: bool
+) -> None:
+    if connected:
+        quiet_machine += [Socket(("127.0.0.1", 6379), None, None)]
+    chosen = "1" if connected else "cache.invalid:6379"
+    answers = ["/run/app.sock", "http://127.0.0.1:1/cart", "", "redis", chosen, "204", "soon", "800ms"]
+    monkeypatch.setattr("sys.stdin", FakeTerminal("\n".join(answers) + "\n"))
+    result = raftchaos("init")
+    assert result.code == 0, result.err
+    assert "found the Unix socket" in result.err
+    assert "found 'soon', expected milliseconds, such as 300" in result.err
+    assert ("Nothing is connected now" in result.err) is not connected
+    (probe,) = yaml.safe_load(Path("chaos/experiments/redis-slow.yaml").read_text())["spec"]["steadyState"]
+    assert (probe["parameters"], probe["expect"]) == (
+        {"url": "http://127.0.0.1:1/cart"},
+        {"status": 204, "belowMs": 800},
+    )
+
+
+def test_a_user_without_a_home_has_the_data_beside_the_config(
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Many containers run as such a user."""
+
+    def unknown_user(_: int) -> None:
+        raise KeyError("uid not found")
+
+    for variable in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setattr(pwd, "getpwuid", unknown_user)
+    assert raftchaos("init", *INIT_OPTIONS).code == 0
+    config = read_config(Path("chaos/peer.yaml"))
+    assert peer_settings({}, config).data_dir == tmp_path / "chaos" / "data"
+    Path("none.yaml").write_text(f"listen: 127.0.0.1:{free_port()}\n")
+    result = raftchaos("doctor", "--config", "none.yaml")
+    assert (result.code, "set the variable HOME" in result.out) == (5, True), result
+
+
+def test_doctor(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
+    config = tmp_path / "peer.yaml"
+    config.write_text(f"listen: 127.0.0.1:{free_port()}\nraft-listen: 127.0.0.1:{free_port()}\n")
+    result = raftchaos("doctor", "--config", str(config))
+    assert (result.code, "how to fix it" in result.out) == (0, True), result.out
+    result = raftchaos("doctor", "--config", str(config), "--peer", "127.0.0.1:1", "-o", "json")
+    assert result.code == 5
+    output = json.loads(result.out)
+    assert not output["usable"]
+    assert [check["name"] for check in output["checks"] if check["state"] == "failed"] == ["peer 127.0.0.1:1"]
+
+
+def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(
+    raftchaos: Callable[..., CliResult],
+) -> None:
+    options = ["--service", "http://127.0.0.1:1/cart?a=b", *INIT_OPTIONS[4:], "--depends-on", "prices=127.0.0.1:2"]
+    options += ["--depends-on", "127.0.0.1:6379"]
+    assert "--weak-spots" not in raftchaos("init", *options).out
+    refused = raftchaos("init", *options, "--force", "--weak-spots")
+    assert (refused.code, "two dependencies that speak HTTP" in refused.err) == (2, True)
+    offer = raftchaos("init", *options, "--depends-on", "mail=127.0.0.1:3", "--force").out.splitlines()[-1]
+    search_file = Path("chaos/experiments/weak-spots.yaml")
+    assert not search_file.exists()
+    for _ in range(2):
+        result = raftchaos(*shlex.split(offer)[1:])
+        assert f"raftchaos run {search_file} --dry-run" in result.out, result.err
+        spec = yaml.safe_load(search_file.read_text())["spec"]
+        assert spec["explore"]["proxies"] == ["prices", "mail"]
+        assert spec["load"][0]["url"] == "http://127.0.0.1:10001/cart?a=b"
+        entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}
+        assert read_config(Path("chaos/peer.yaml"))["proxies"][3:] == [entry]
+    assert not list(search_file.parent.glob("service-*")), "the service is not its own dependency"
