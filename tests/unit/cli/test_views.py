@@ -352,9 +352,8 @@ def test_the_bar_of_the_task_grows_with_its_runs() -> None:
     steps = [step(run(activeMs=1_000), durationSeconds=10.0), step(durationSeconds=5.0, delayBeforeSeconds=5.0)]
     view = task(steps=steps, progress=0.2, nowMs=2_000, targets=["node-1", "node-2"])
     assert task_progress(view, 2_000) == 0.2
-    assert task_progress(view, 6_000) == pytest.approx(
-        0.2 + 0.4 / 2 / 2
-    )  # This is 4 of 10 seconds, in a step that takes half of the time, on one of two nodes.
+    # This is 4 of 10 seconds, in a step that takes half of the time, on one of two nodes.
+    assert task_progress(view, 6_000) == pytest.approx(0.2 + 0.4 / 2 / 2)
     assert task_progress(view, 60_000) == pytest.approx(0.2 + 0.9 / 2 / 2)
     assert task_progress(task(run(), progress=0.7), 9_000) == 0.7  # its steps are not known
     assert task_progress(replace(view, mode=CoordinationMode.LEADER_ASSIGNED, progress=0.9), 60_000) == 1.0
