@@ -35,7 +35,8 @@ PHASES = (BEFORE, DURING, AFTER)
 def drawn(seed: int, leader_killed: str = "") -> Situation:
     """The situation of a seed, or the same while the leader is killed in a phase of the experiment."""
     chance = Random(seed)
-    pick, rare = chance.choice, lambda share: chance.random() < share
+    pick = chance.choice
+    rare = lambda share: chance.random() < share
     shape = _shape(chance)
     simple = set(shape) == {"steps"} and len(shape["steps"]) == 1
     probes = tuple(_probe(chance) for _ in range(pick([1, 1, 1, 2])))

@@ -25,8 +25,10 @@ from tests.verdicts.situations import (
     Step,
 )
 
-LOST, HALF = Service(under=AWAY), Service(under=ERRORS, share=0.5)
-HARMLESS, KILL = Step(("latency",), 40, ms=5), Step(("process_kill",))
+LOST = Service(under=AWAY)
+HALF = Service(under=ERRORS, share=0.5)
+HARMLESS = Step(("latency",), 40, ms=5)
+KILL = Step(("process_kill",))
 KNOWN: dict[str, tuple[Situation, *tuple[str, ...]]] = {
     # What was bad, and passed
     "every second answer is wrong": (Situation(HALF, steps=(Step(seconds=60),)), FAILED),

@@ -23,14 +23,17 @@ from tests.verdicts.situations import LOAD
 if TYPE_CHECKING:
     from tests.verdicts.play import Cluster
 
-_CALM, _NOTHING = HealthReading(), AnalystReport()
+_CALM = HealthReading()
+_NOTHING = AnalystReport()
 
 
 class Peer:
     """Made for one start of a peer."""
 
     def __init__(self, cluster: Cluster, name: str, incarnation: int) -> None:
-        self._cluster, self.name, self.incarnation = cluster, name, incarnation
+        self._cluster = cluster
+        self.name = name
+        self.incarnation = incarnation
         self._now = cluster.now_ms
         self.clock = SimpleNamespace(wall=lambda: self._now / 1000, boot=lambda: self._now / 1000)
         self.log = SimpleNamespace(on_applied=self._on_applied, on_change=lambda _: None, status=self._status)
@@ -129,7 +132,8 @@ class Peer:
         self._observer.on_bucket(cell.encode())
         self.called.on_bucket(cell.encode())
         for key, (calls, ended) in list(self._loads.items()):
-            seen, endpoint = totals(ended, calls, self._now), endpoint_of_load("users")
+            seen = totals(ended, calls, self._now)
+            endpoint = endpoint_of_load("users")
             ended.clear()
             counts = {"type": {OF_LOAD: seen[:2]}, "endpoint": {endpoint: seen[:2]}}
             sent = TrafficBucket(cell.at, counts=counts, latencies={endpoint: seen.latencies}, waiting=seen.waiting)

@@ -9,7 +9,12 @@ from typing import NamedTuple
 
 MOMENT = 500
 """Milliseconds in which nothing changes but requests."""
-FINE, SLOW, ERRORS, AWAY, HANGS, CRASHED = "fine", "slow", "errors", "away", "hangs", "crashed"
+FINE = "fine"
+SLOW = "slow"
+ERRORS = "errors"
+AWAY = "away"
+HANGS = "hangs"
+CRASHED = "crashed"
 """How a service is: it answers; late; a share of the requests with an error; none; only once it has woken up; its
 process is gone, so it calls nobody either."""
 EVER = 1e9
@@ -55,7 +60,8 @@ class Life:
     """A service in an experiment."""
 
     def __init__(self, service: Service) -> None:
-        self.service, self.state = service, service.before
+        self.service = service
+        self.state = service.before
         self.hurt_for = 0
         """Milliseconds for which a fault has hurt it."""
         self._off_for = -1  # milliseconds since the last one that did; -1: none has
@@ -68,7 +74,8 @@ class Life:
         if not hurts and (self.hurt_for or self._off_for >= 0):
             self._off_for += MOMENT if self._off_for >= 0 else 1
         self._off_for = -1 if hurts else self._off_for
-        before, self.state = self.state, self._now(hurts)
+        before = self.state
+        self.state = self._now(hurts)
         self.hurt_for = self.hurt_for + MOMENT if hurts else 0
         self.calls = int(self.state == CRASHED != before)  # it died of one
         return self.state
@@ -153,14 +160,17 @@ class Calls:
     """All requests that come one way."""
 
     def __init__(self, life: Life, callers: list[Caller], now: int, chance: Random) -> None:
-        self._life, self._callers, self._chance = life, callers, chance
+        self._life = life
+        self._callers = callers
+        self._chance = chance
         self._due = [Request(now + 37 * place, place, one.tries) for place, one in enumerate(callers)]
         self._open: list[tuple[Request, Answer | None]] = []
 
     def live(self, now: int) -> list[Answer]:
         """The moment that ends now; returns what has ended in it."""
         ended: list[Answer] = []
-        before, self._open = self._open, []
+        before = self._open
+        self._open = []
         for request, answer in before:
             self._go_on(request, answer or self._answer(request, now), now, ended)
         while self._due and self._due[0].begin < now:
@@ -174,8 +184,11 @@ class Calls:
 
     def _answer(self, request: Request, now: int) -> Answer | None:
         """What the service says, as it is in this moment; None if it does not answer yet."""
-        begin, life, caller = request.begin, self._life, self._callers[request.caller]
-        at, late = max(begin, now - MOMENT), begin + caller.patience
+        begin = request.begin
+        life = self._life
+        caller = self._callers[request.caller]
+        at = max(begin, now - MOMENT)
+        late = begin + caller.patience
         if life.state in (AWAY, CRASHED):
             return Answer(begin, at + 2, 0)
         share = {ERRORS: life.service.share, FINE: life.service.noise}.get(life.state, 0)

@@ -59,7 +59,8 @@ def test_a_kill_is_watched_also_if_nothing_is_promised_for_afterwards() -> None:
 
 
 def test_a_pause_after_a_kill_is_no_outage() -> None:
-    steps, pause = (KILL, replace(HARMLESS, delay=30)), Mishap(PAUSED, "", seconds=10, back=10)
+    steps = (KILL, replace(HARMLESS, delay=30))
+    pause = Mishap(PAUSED, "", seconds=10, back=10)
     assert played(Situation(probes=(Probe(LOAD),), steps=steps, mishap=pause)).verdict == PASSED
 
 
@@ -69,7 +70,8 @@ def test_a_search_has_to_know_when_the_service_has_recovered() -> None:
         played(Situation(probes=(Probe(during=("before", "chaos")),), steps=(search,)))
 
 
-LONG, LATER = replace(HARMLESS, seconds=60), replace(HARMLESS, seconds=10, delay=30, proxy=CACHE)
+LONG = replace(HARMLESS, seconds=60)
+LATER = replace(HARMLESS, seconds=10, delay=30, proxy=CACHE)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +108,8 @@ def test_between_steps_side_by_side_a_service_recovers_as_after_any(away: int, d
 
 
 def test_a_step_follows_a_kill_in_time_on_each_node() -> None:
-    steps, slow = (KILL, replace(LATER, seconds=20, delay=2)), Probe(interval=10, hiccup=30)
+    steps = (KILL, replace(LATER, seconds=20, delay=2))
+    slow = Probe(interval=10, hiccup=30)
     truth = played(Situation(probes=(slow,), steps=steps, together=True, mode="sequential", nodes=2))
     for node in ("n2", "n3"):
         kill, later = (

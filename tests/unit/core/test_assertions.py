@@ -114,7 +114,10 @@ def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_l
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=20.0))
     assertion = ResolvedAssertion(AssertionKind.AMPLIFICATION, 2.5, "web")
     evaluator = AssertionEvaluator(orchestration(load=(load,), assertions=(assertion,)), submitted_ms=20_000)
-    earlier_load, pause, own_load, under_faults = [20] * 10, [0] * 12, [20] * 8, [40] * 10
+    earlier_load = [20] * 10
+    pause = [0] * 12
+    own_load = [20] * 8
+    under_faults = [40] * 10
     for second, requests in enumerate(earlier_load + pause + own_load + under_faults):
         evaluator.on_sample("n1", TaskSample("t", AssertionSource(0), ProbeSample(1000 * second, ((requests, 0),))))
     (result,) = evaluator.evaluate(FaultPeriod(((30_000, 40_000),)), ["n1"], [], {})

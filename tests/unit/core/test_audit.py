@@ -47,7 +47,8 @@ def test_a_line_says_who_did_what_from_where_and_what_came_of_it() -> None:
 
 
 def test_it_has_what_callers_did_and_a_snapshot_continues_it() -> None:
-    world, late = StateMachineDriver(1), ReplicatedState()
+    world = StateMachineDriver(1)
+    late = ReplicatedState()
     found = audited(world.machine)
     for caller in (OPS, None):
         command(world, c.DrainNode("n1", True), caller)

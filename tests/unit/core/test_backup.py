@@ -77,8 +77,12 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
     state = machine.state
     assert check(state) == []
     assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted_runs) == (
-        begin.index, {}, {}, {}, {},
-    )  # fmt: skip
+        begin.index,
+        {},
+        {},
+        {},
+        {},
+    )
     ended = {task: decode_summary(data) for task, data in state.finished_tasks.items()}
     for task in ("paused", "going", "offered"):
         assert (ended[task].status, ended[task].explanation.reasons) == (

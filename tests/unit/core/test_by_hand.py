@@ -135,7 +135,8 @@ def test_a_search_that_only_looked_is_not_to_blame(look_only: bool) -> None:
 def test_probes_over_tls_are_hit_and_that_is_said() -> None:
     world = StateMachineDriver(1)
     active_run(world)
-    (run,), task = world.state.runs_of("t"), world.state.tasks["t"]
+    (run,) = world.state.runs_of("t")
+    task = world.state.tasks["t"]
     run = replace(run, effects=({"touched": 4, "not_ready_ms": 20_000},))
     for probes, disarm, expected in (
         ((KubeletProbe(80, "/ready", tls=True),), (), True),

@@ -21,8 +21,12 @@ from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 from raftchaos.records.record import to_plain
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
-ONE, TWO, THREE = ("1" * 16, "2" * 16, "3" * 16)
-OLD, NEW, NEWER = ("a" * 64, "b" * 64, "c" * 64)
+ONE = "1" * 16
+TWO = "2" * 16
+THREE = "3" * 16
+OLD = "a" * 64
+NEW = "b" * 64
+NEWER = "c" * 64
 ROOT = Caller("root", "admin", "", SOCKET)
 
 
@@ -71,7 +75,8 @@ def test_a_role_of_a_later_release_ends_this_peer_before_it_differs() -> None:
 
 
 def test_events_say_who_asked() -> None:
-    world, told = StateMachineDriver(2), list[Event]()
+    world = StateMachineDriver(2)
+    told = list[Event]()
     world.machine.events.subscribe(told.append)
     assert do(world, c.DrainNode("n1", True), ROOT)["ok"]
     assert do(world, c.DrainNode("n1", False))["ok"]
@@ -82,7 +87,8 @@ def test_events_say_who_asked() -> None:
 
 
 def test_a_token_is_given_and_revoked() -> None:
-    world, told = StateMachineDriver(1), list[Event]()
+    world = StateMachineDriver(1)
+    told = list[Event]()
     world.machine.events.subscribe(told.append)
     assert do(world, token(), ROOT) == {"ok": True, "expires": world.now_ms + 60_000}
     kept = world.state.access.tokens[ONE]
@@ -168,7 +174,8 @@ def test_tokens_that_have_ended_make_room() -> None:
 
 
 def test_a_clock_that_is_ahead_for_a_while_deletes_no_token() -> None:
-    world, right = StateMachineDriver(1), StateMachineDriver(1).now_ms
+    world = StateMachineDriver(1)
+    right = StateMachineDriver(1).now_ms
     for command in (token(), c.CreateJoinToken(TWO, bytes(32), 60, False)):
         assert do(world, command)["ok"]
     world.now_ms = right + 40 * 86_400_000
@@ -184,7 +191,8 @@ def test_a_clock_that_is_ahead_for_a_while_deletes_no_token() -> None:
 
 
 def test_of_too_many_tokens_only_ended_ones_go_whatever_the_clock_says() -> None:
-    world, right = StateMachineDriver(1), StateMachineDriver(1).now_ms
+    world = StateMachineDriver(1)
+    right = StateMachineDriver(1).now_ms
     for place in range(limits.MAX_JOIN_TOKENS):
         assert do(world, c.CreateJoinToken(f"{place:016}", bytes(32), 1, False))["ok"]
     world.now_ms = right + 1_001

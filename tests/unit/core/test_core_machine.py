@@ -203,7 +203,8 @@ def test_a_snapshot_that_contradicts_itself_is_refused() -> None:
 
 def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> None:
     world = StateMachineDriver(1)
-    before, index = world.state, world.machine.applied_index
+    before = world.state
+    index = world.machine.applied_index
     unknown = bytes(msgpack.packb([c.VERSION, "teleportNode", {"name": "n1"}]))
     result = world.machine.apply(CommittedEntry(index + 1, 1, "r1", START_MS, unknown))
     assert not result["ok"]

@@ -160,7 +160,8 @@ def test_the_largest_state_fits_a_snapshot() -> None:
 
 
 def _largest_notice(place: int) -> Notice:
-    name, task = "n" * limits.MAX_NAME_LENGTH, "t" * limits.MAX_TASK_ID_LENGTH
+    name = "n" * limits.MAX_NAME_LENGTH
+    task = "t" * limits.MAX_TASK_ID_LENGTH
     run = str(RunId(task, 1, 199, name, 99_999))
     names = tuple(f"{each}".rjust(limits.MAX_NAME_LENGTH, "r") for each in range(limits.MAX_NOTIFIERS))
     why = "r" * limits.MAX_NOTICE_REASON_BYTES
@@ -168,7 +169,8 @@ def _largest_notice(place: int) -> Notice:
 
 
 def _largest_access() -> Access:
-    name, big = "n" * limits.MAX_NAME_LENGTH, 2**60
+    name = "n" * limits.MAX_NAME_LENGTH
+    big = 2**60
     tokens = {
         f"{place:016}": ApiToken(f"{place:016}", name, "operator", bytes(32), big, big, name)
         for place in range(limits.MAX_API_TOKENS)
@@ -359,7 +361,9 @@ def test_the_invariants_see_what_must_not_be() -> None:
     world = StateMachineDriver(3)
     world.accept("t", orchestration("sequential", step("one", 50), limits=SafetyLimits(max_nodes=1)))
     world.pass_time(1)
-    state, run, task = world.state, world.state.runs_of("t")[0], world.state.tasks["t"]
+    state = world.state
+    run = world.state.runs_of("t")[0]
+    task = world.state.tasks["t"]
     assert invariants.check(state) == []
     other = replace(run, id=run.id._replace(node="n2"), node="n2")
     two = {**state.runs, other.id: other}

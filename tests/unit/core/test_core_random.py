@@ -169,7 +169,9 @@ class ClusterLife(RuleBasedStateMachine):
     @rule(name=names, stuck=st.booleans(), step_number=st.integers(0, 3), touched=st.integers(0, 2))
     def behaves(self, name: str, stuck: bool, step_number: int, touched: int) -> None:
         node = self.world.nodes[name]
-        node.stuck, node.fails, node.touched = stuck, {step_number}, touched
+        node.stuck = stuck
+        node.fails = {step_number}
+        node.touched = touched
 
     @rule(name=names, asks=st.booleans())
     def is_silent(self, name: str, asks: bool) -> None:
@@ -276,7 +278,8 @@ def a_document(rng: random.Random) -> Any:
 
 def an_action(life: ClusterLife, rng: random.Random) -> None:
     """One random thing that happens; most of the time nothing but time passes."""
-    name, choice = rng.choice(NODES), rng.randint(0, 99)
+    name = rng.choice(NODES)
+    choice = rng.randint(0, 99)
     actions: list[tuple[int, Any]] = [
         (40, lambda: life.time_passes(rng.choice([0.5, 1.0, 1.0, 3.0]))),
         (12, lambda: life.submit(a_document(rng))),

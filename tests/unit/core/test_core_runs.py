@@ -60,7 +60,8 @@ def test_a_run_is_granted_to_an_active_undrained_node() -> None:
 
 def test_nothing_is_granted_while_halted_paused_or_over() -> None:
     world = StateMachineDriver(2)
-    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b")
+    first = plan_first_run(world, task="a")
+    second = plan_first_run(world, task="b")
     world.must(c.PauseTask("a"))
     assert_refused(start_run(world, first), "refused", "paused")
     world.must(c.Halt("h", "", "n1"))
@@ -100,7 +101,8 @@ def test_the_limit_of_every_running_task_holds() -> None:
 
 def test_two_runs_do_not_share_a_target() -> None:
     world = StateMachineDriver(1)
-    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b")
+    first = plan_first_run(world, task="a")
+    second = plan_first_run(world, task="b")
     assert start_run(world, first, targets=["proxy:web", "proxy:api"])["granted"]
     assert assert_refused(start_run(world, second), "refused", "overlapping target", "proxy:web")["retryable"]
     assert start_run(world, second, targets=["proxy:other"])["granted"]
@@ -109,7 +111,8 @@ def test_two_runs_do_not_share_a_target() -> None:
 def test_faults_of_different_types_compose_on_a_target() -> None:
     world = StateMachineDriver(1)
     errors = step("one", faults=(ResolvedFault("http_error", {"proxy": ["web"]}),))
-    first, second = plan_first_run(world, task="a"), plan_first_run(world, task="b", steps=(errors,))
+    first = plan_first_run(world, task="a")
+    second = plan_first_run(world, task="b", steps=(errors,))
     assert start_run(world, first, targets=["proxy:web"])["granted"]
     assert start_run(world, second, targets=["proxy:web"])["granted"]
     third = plan_first_run(world, task="c", steps=(errors,))

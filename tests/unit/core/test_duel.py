@@ -82,10 +82,12 @@ def _bursts(random: Random) -> Callable[[int], float]:
 def _fought(seed: int, noise: Callable[[Random], Callable[[int], float]], loss: float, elections: float) -> bool:
     """Whether a set that changes nothing wins with a risk of a quarter. Its failures end at once, those beside it late,
     so that it leads among what has ended."""
-    random, chance = Random(seed), SeededRandom(seed)
+    random = Random(seed)
+    chance = SeededRandom(seed)
     standing = PairedTestState.start("GET /", (0,), 1, False, None, 0.0)
     standing.statistic.threshold = 4
-    contest, share = PairedTestRunner(standing, chance, 2), noise(random)
+    contest = PairedTestRunner(standing, chance, 2)
+    share = noise(random)
     out: list[tuple[int, Trial, bool]] = []
     for step in range(40):
         used = random.randint(0, 6)

@@ -11,7 +11,8 @@ from raftchaos.files import write_atomically
 
 @pytest.mark.parametrize("link", [False, True])
 def test_a_secret_does_not_go_into_a_file_that_was_there_before(tmp_path: Path, link: bool) -> None:
-    elsewhere, waiting = tmp_path / "elsewhere", tmp_path / "peer.pem.new"
+    elsewhere = tmp_path / "elsewhere"
+    waiting = tmp_path / "peer.pem.new"
     elsewhere.write_bytes(b"")
     elsewhere.chmod(0o666)
     if link:

@@ -72,7 +72,8 @@ def test_room_is_reserved_for_the_runs_of_all_iterations() -> None:
     world = StateMachineDriver(3)
     world.accept("one", orchestration())
     world.accept("ten", orchestration(iterations=10))
-    one, ten = world.state.tasks["one"], world.state.tasks["ten"]
+    one = world.state.tasks["one"]
+    ten = world.state.tasks["ten"]
     assert ten.reserved_bytes - one.reserved_bytes >= 9 * 3 * admission.max_run_bytes(one, 0)
     assert "iterations" in world.submit("many", orchestration(iterations=1000, steps=(step("s"),) * 9))["hint"]
 

@@ -92,7 +92,8 @@ def test_a_node_fails_only_after_its_lease_and_its_time_to_revert() -> None:
     leader.ping(103.0)
     assert leader.due(102.999 + limits.NODE_FAILURE_TIMEOUT) == []
     assert leader.due(103.0 + limits.NODE_FAILURE_TIMEOUT + 0.01) == [NodeFailed(TERM, "n1", 3)]
-    slow, fast = 0.99, 1.01
+    slow = 0.99
+    fast = 1.01
     assert limits.NODE_FAILURE_TIMEOUT / fast >= (limits.LEASE_SECONDS + limits.REVERT_BUDGET) / slow
 
 

@@ -38,7 +38,8 @@ def test_renewals_keep_the_epoch_and_move_the_end() -> None:
 
 def test_the_pong_of_an_older_ping_never_moves_the_end_back() -> None:
     lease = NodeLease()
-    first, second = lease.ping(100.0), lease.ping(100.5)
+    first = lease.ping(100.0)
+    second = lease.ping(100.5)
     assert lease.on_pong(second, 0, 100.6).renewed
     assert lease.on_pong(first, 0, 100.7) == UNCHANGED
     assert lease.end == 100.5 + L

@@ -26,10 +26,14 @@ LOST = WriteAuditFindings(WriteSummary(4, ((7, 9),), 2300, 3200), WriteSummary()
 @pytest.mark.parametrize("seed", range(50))
 def test_a_book_finds_what_a_store_did(seed: int) -> None:
     """The store does each write at some moment between sending and confirmation, a failed one at any time or never."""
-    chance, book = random.Random(seed), WriteLog()
-    sent, confirmed, done = {}, {}, {}
+    chance = random.Random(seed)
+    book = WriteLog()
+    sent = {}
+    confirmed = {}
+    done = {}
     for at in range(60):
-        number, took = book.begin_write(at), chance.choice([0.5, 3.3])
+        number = book.begin_write(at)
+        took = chance.choice([0.5, 3.3])
         sent[number] = at
         if chance.random() < 0.8:
             confirmed[number], done[number] = at + took, at + chance.uniform(0, took)
@@ -60,7 +64,8 @@ class Kept:
     """A task whose load keeps a ledger."""
 
     def __init__(self, ledger: WriteAuditSpec | None = None) -> None:
-        self.world, self._told = StateMachineDriver(), list[tuple[str, TaskSample]]()
+        self.world = StateMachineDriver()
+        self._told = list[tuple[str, TaskSample]]()
         sends = LoadParameters(url="redis://cache", requests_per_second=10, ledger=ledger or WriteAuditSpec())
         asserted = (ResolvedAssertion(AssertionKind.LEDGER, 0.0, "orders"),)
         self.world.accept("t", orchestration("parallel", load=(ResolvedLoad("orders", sends),), assertions=asserted))
@@ -139,7 +144,8 @@ def test_what_is_whole_or_allowed_fails_nothing(findings: WriteAuditFindings, al
 @pytest.mark.parametrize("leader_lost", [False, True])
 @pytest.mark.parametrize("how", ["node", "process", "one of two", "silence"])
 def test_a_book_that_is_lost_proves_nothing(how: str, leader_lost: bool) -> None:
-    kept, senders = Kept(), 1 + (how == "one of two")
+    kept = Kept()
+    senders = 1 + (how == "one of two")
     for node in ("n1", "n2")[:senders]:
         kept.tell(node, senders=senders)
     kept.world.pass_time(5)

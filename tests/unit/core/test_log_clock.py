@@ -20,7 +20,9 @@ class Machine:
     """The clocks of a machine, `off` by so many seconds; time passes for all machines alike."""
 
     def __init__(self, booted: float) -> None:
-        self.now, self.off, self._booted = 1_000_000.0, 0.0, booted
+        self.now = 1_000_000.0
+        self.off = 0.0
+        self._booted = booted
 
     def boot(self) -> float:
         return self.now - self._booted
@@ -30,7 +32,8 @@ class Machine:
 
 
 def test_a_step_counts_once_no_task_is_left() -> None:
-    machine, log = Machine(0), Log()
+    machine = Machine(0)
+    log = Log()
     clock = LogClock(machine, log)
     machine.off = HOUR
     assert clock.wall() == machine.now + HOUR
@@ -60,7 +63,8 @@ def test_the_next_leader_goes_on_from_the_time_of_the_last_one() -> None:
 
 
 def test_the_next_leader_goes_on_from_the_newest_stamp_if_it_was_told_the_time_late() -> None:
-    machine, log = Machine(999_000.0), Log("t")
+    machine = Machine(999_000.0)
+    log = Log("t")
     clock = LogClock(machine, log)
     clock.sync_to_leader(int(machine.now * 1000) - 20_000)
     log.wall_ms = int(machine.now * 1000)
@@ -71,7 +75,8 @@ def test_the_next_leader_goes_on_from_the_newest_stamp_if_it_was_told_the_time_l
 
 
 def test_a_clock_that_was_ahead_while_there_was_no_task_holds_up_none() -> None:
-    machine, log = Machine(0), Log()
+    machine = Machine(0)
+    log = Log()
     clock = LogClock(machine, log)
     machine.off = 24 * HOUR
     log.wall_ms = int(clock.wall() * 1000)

@@ -48,7 +48,9 @@ class Shop(StateMachineDriver):
 
     def __init__(self, *weak: str, wanted: ResolvedOrchestration | None = None) -> None:
         super().__init__(0, check_all=True)
-        self.weak, self.ill_ms, self.failed = weak, 0, 0
+        self.weak = weak
+        self.ill_ms = 0
+        self.failed = 0
         self.tried: dict[str, None] = {}
         self.sent: list[Any] = []
         for name, proxies in NODES.items():
@@ -105,7 +107,8 @@ def sets(sizes: Iterable[int]) -> list[str]:
 
 @pytest.mark.parametrize("seed", [2, 4])
 def test_it_finds_the_least_that_breaks_a_service_whenever_the_leader_is_lost(seed: int) -> None:
-    chance, every = random.Random(seed), sets([1, 2, 3])
+    chance = random.Random(seed)
+    every = sets([1, 2, 3])
     weak = chance.sample(every, 2)
     shop = Shop(*weak, wanted=search({"atOnce": 3}))
     shop.pass_time(chance.randrange(10, 35))

@@ -65,13 +65,15 @@ def test_room_is_reserved_for_the_runs_on_what_comes_after() -> None:
     world = StateMachineDriver(1)
     world.accept("never", orchestration(steps=(step("one"),)))
     world.accept("again", orchestration(steps=(step("one", retarget=True),)))
-    never, again = world.state.tasks["never"], world.state.tasks["again"]
+    never = world.state.tasks["never"]
+    again = world.state.tasks["again"]
     assert again.reserved_bytes - never.reserved_bytes >= limits.MAX_RETARGETS * admission.max_run_bytes(never, 0)
 
 
 def test_a_replaced_pod_is_looked_up_before_the_step_goes_on() -> None:
     world = StateMachineDriver(3)
-    here, there = pod_step("one", "n1"), pod_step("one", "n2")
+    here = pod_step("one", "n1")
+    there = pod_step("one", "n2")
     world.accept("t", orchestration("parallel", replace(here, retarget=True, duration_seconds=10.0)))
     world.pass_time(4)
     target_ends(world)

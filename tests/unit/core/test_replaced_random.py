@@ -53,7 +53,8 @@ def kubernetes_acts(world: StateMachineDriver, chance: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_no_step_is_repeated_for_what_takes_the_place_of_its_pods(seed: int) -> None:
-    chance, world = random.Random(seed), StateMachineDriver(len(NODES))
+    chance = random.Random(seed)
+    world = StateMachineDriver(len(NODES))
     wanted = experiment(chance)
     world.accept("t", wanted)
     while "t" in world.state.tasks:

@@ -90,7 +90,9 @@ def test_a_probe_may_look_at_one_proxy_alone() -> None:
 
 
 def test_what_clients_saw_is_summarized_by_its_main_failure() -> None:
-    good, dead, half = (20, 0), (20, 20), (20, 10)
+    good = (20, 0)
+    dead = (20, 20)
+    half = (20, 10)
     assert summarize_clients([]) is None
     assert summarize_clients([(0, 0)] * 60) == ClientRequestCount(0, failed=0)
     assert summarize_clients([good] * 60) == ClientRequestCount(1200, failed=0)

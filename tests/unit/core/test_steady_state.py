@@ -79,7 +79,8 @@ def play(
 ) -> None:
     """Go on until the task has ended. The probe finds what `under` says after so many seconds of its fault."""
     while "t" in world.state.tasks:
-        faulty, touched = active(world), world.state.tasks["t"].may_have_injected
+        faulty = active(world)
+        touched = world.state.tasks["t"].may_have_injected
         world.answers["answers"] = under(max(faulty)) if faulty else after if touched else PROBE_PASSED
         world.pass_time(0.5)
 
@@ -378,7 +379,8 @@ def test_a_new_leader_judges_as_the_old_one(seconds: float, sick: float) -> None
             faulty = active(world)
             world.answers["answers"] = PROBE_FAILED if faulty and 1.0 <= max(faulty) < 1.0 + sick else PROBE_PASSED
             if changes and world.now_ms - begun_ms >= seconds * 1000:
-                world.services, changes = SteadyStateEvaluator(), False
+                world.services = SteadyStateEvaluator()
+                changes = False
                 for _ in range(6):  # until there is a new leader
                     world.now_ms += 500
                     world.observe()

@@ -225,13 +225,15 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
     """Half of the requests hang in these seconds of a fault, for ten seconds beyond its end. Two always wait."""
     world = StateMachineDriver()
     world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
-    second, waiting = -1, 0
+    second = -1
+    waiting = 0
     while "t" in world.state.tasks:
         world.now_ms += 1000
         second += any(run.active_ms for run in world.state.runs.values())
         ended = waiting if second == 30 and end != "never" else 0
         waiting += 10 * (second in hang) - ended
-        asked, oldest = 20 - 10 * (second in hang) + ended, second - hang[0] + 1 if waiting else 0.5
+        asked = 20 - 10 * (second in hang) + ended
+        oldest = second - hang[0] + 1 if waiting else 0.5
         world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=PendingRequests(waiting + 2, oldest))
         world.settle()
     result = world.result("t")
@@ -264,7 +266,8 @@ _HARMLESS: dict[str, Callable[[int], tuple[int, int, PendingRequests]]] = {
 
 @pytest.mark.parametrize("name", _HARMLESS)
 def test_what_is_not_held_against_a_fault(name: str) -> None:
-    world, second = StateMachineDriver(), -1
+    world = StateMachineDriver()
+    second = -1
     world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
     while "t" in world.state.tasks:
         world.now_ms += 1000

@@ -103,7 +103,8 @@ def test_requests_that_fail_after_their_turn_is_over_are_counted() -> None:
 
 
 def test_a_failure_waits_for_the_note_of_a_busy_node() -> None:
-    table, dealt = TrialTracker(0, 10_000), Trial(TrialPurpose.COVERAGE, (0,), node="entry")
+    table = TrialTracker(0, 10_000)
+    dealt = Trial(TrialPurpose.COVERAGE, (0,), node="entry")
     number = table.register(dealt, (0,)).number
     table.on_report(0, "busy", TrialReport())
     assert not table.on_report(2_000, "entry", TrialReport(outcomes=(TrialOutcome(number, ResponseClass.FAILED, 5),)))
@@ -119,7 +120,8 @@ def test_nothing_holds_with_a_fault_that_leaves_requests_as_they_were(everybody:
     shop = SimulatedShop(
         {"mail": SimulatedDependency(), "ads": SimulatedDependency()}, {"GET /": (60, ["mail", "ads"])}
     )
-    stage, (idle,) = SearchDriver(shop.exploration(everybody), shop), shop.set("mail down")
+    stage = SearchDriver(shop.exploration(everybody), shop)
+    (idle,) = shop.set("mail down")
     stage.changes = lambda fault, requests: int(requests * share) if fault == idle else requests
     for cell in stage.finish(120, every=5).cells:
         expected = (

@@ -63,7 +63,8 @@ def searched(
 @pytest.mark.parametrize(("at_once", "expected"), [(1, SINGLES), (2, SINGLES | PAIRS), (3, SINGLES | PAIRS | TRIPLES)])
 def test_a_laptop_finds_the_least_sets_and_is_done_within_a_minute(at_once: int, expected: set[str]) -> None:
     shop = SimulatedShop(CALLS, ENDPOINTS)
-    stage, largest = SearchDriver(shop.exploration(at_once=at_once), shop), [0]
+    stage = SearchDriver(shop.exploration(at_once=at_once), shop)
+    largest = [0]
     stage.dealt = lambda faults: largest.append(len(faults))
     found = stage.finish(70, every=5)
     assert (found.ending, spots(shop, found)) == (ExplorationEndReason.SETTLED, expected)
@@ -309,7 +310,8 @@ def test_a_turn_ends_when_requests_hang() -> None:
 
 def test_a_drawn_service_has_all_of_its_weak_spots_found_and_no_others() -> None:
     shop = random_shop(5, 3, rate=100)
-    truth, found = shop.weak_spots(), searched(shop, 80, customers_share=0.3)
+    truth = shop.weak_spots()
+    found = searched(shop, 80, customers_share=0.3)
     sets = {spot.faults for spot in found.weak_spots}
     assert len(truth) >= 3
     assert all(any(set(one) <= set(faults) for one in sets) for faults in truth)
