@@ -523,7 +523,7 @@ MUTANTS = (
         "commands that a member does not know are not proposed",
         "core.fsm.version_gate:check",
         "version",
-        "unit/core/test_releases.py simulation/test_releases_side_by_side.py",
+        "unit/core/test_version_gate.py simulation/test_releases_side_by_side.py",
     ),
     Mutant(
         "a proposing peer checks the version gate",
@@ -805,7 +805,7 @@ MUTANTS = (
         "a search passes only if it leaves no gaps",
         "core.explore.verdict:_verdict_without_weak_spots",
         "gaps",
-        "unit/core/test_searching.py",
+        "unit/core/test_exploration_tasks.py",
     ),
     # ---- preconditions
     Mutant(
@@ -832,20 +832,20 @@ MUTANTS = (
         "a step waits for its replaced pods",
         "core.planning.modes:_plan_attempts",
         "needs_pod_lookup",
-        "unit/core/test_replaced.py",
+        "unit/core/test_retargeting.py",
     ),
     Mutant(
         "a step is not repeated because its pods were replaced",
         "core.fsm.progress:Progress.pods_after_replacement",
         "RETRY_PENDING",
-        "unit/core/test_replaced.py",
+        "unit/core/test_retargeting.py",
         "self.state(step, pod.node) is SlotState.OPEN",
     ),
     Mutant(
         "a replaced target runs for the remaining time",
         "core.fsm.run_reasons",
         "RESUMABLE",
-        "unit/core/test_replaced.py",
+        "unit/core/test_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
     ),
 )

@@ -1,4 +1,4 @@
-"""Assertions are decided at the end, on what was recorded; what nobody has seen is never a pass."""
+"""Tests of assertions, which are evaluated on recorded samples and never pass without evidence."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ from tests.support.core.state_machine_driver import (
 PAGER = probe("pager", during=(ProbePhase.BEFORE,))
 
 
-def asserting(
-    world: StateMachineDriver,
+def submit_with_assertion(
+    driver: StateMachineDriver,
     claim: AssertionKind,
     bound: float,
-    of: str,
+    subject: str,
     *probes: ResolvedProbe,
     seconds: float = 30.0,
 ) -> None:
-    """Begin a task with this assertion; its fault is active from the tenth second on."""
-    late = step("one", seconds, delay_before_seconds=10.0)
-    assertions = (ResolvedAssertion(claim, bound, of),)
-    world.accept("t", orchestration("parallel", late, steady_state=(*probes, probe("shop")), assertions=assertions))
+    """Submit a task with the given assertion. Its fault becomes active after ten seconds."""
+    delayed = step("one", seconds, delay_before_seconds=10.0)
+    assertions = (ResolvedAssertion(claim, bound, subject),)
+    driver.accept("t", orchestration("parallel", delayed, steady_state=(*probes, probe("shop")), assertions=assertions))
 
 
 def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
-    (found,) = result.evaluation.assertions
-    return result.verdict, found.held, found.reason
+    (assertion,) = result.evaluation.assertions
+    return result.verdict, assertion.held, assertion.reason
 
 
 @pytest.mark.parametrize(
@@ -58,56 +58,56 @@ def outcome(result: FinishedTask) -> tuple[str, bool | None, AnyReason]:
     ],
 )
 def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: str, reason: AnyReason) -> None:
-    world = StateMachineDriver()
-    asserting(world, AssertionKind.DETECTS, 10.0, "pager", PAGER)
-    world.pass_time(10.0 + after - 0.5)
-    world.answers["pager"] = PROBE_FAILED
-    result = world.finish("t")
+    driver = StateMachineDriver()
+    submit_with_assertion(driver, AssertionKind.DETECTS, 10.0, "pager", PAGER)
+    driver.pass_time(10.0 + after - 0.5)
+    driver.answers["pager"] = PROBE_FAILED
+    result = driver.finish("t")
     assert outcome(result) == (verdict, verdict == "passed", reason)
     assert result.explanation.category is (None if verdict == "passed" else ReasonCategory.ASSERTION)
     assert result.explanation.reasons[0] == (result.evaluation.fault_summary if verdict == "passed" else reason)
 
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:
-    world = StateMachineDriver()
-    asserting(world, AssertionKind.DETECTS, 10.0, "pager", PAGER)
-    world.pass_time(11.0)
-    world.answers["pager"] = PROBE_UNAVAILABLE
-    result = world.finish("t")
+    driver = StateMachineDriver()
+    submit_with_assertion(driver, AssertionKind.DETECTS, 10.0, "pager", PAGER)
+    driver.pass_time(11.0)
+    driver.answers["pager"] = PROBE_UNAVAILABLE
+    result = driver.finish("t")
     assert outcome(result) == ("inconclusive", None, reasons.DetectorCouldNotRun("pager"))
     assert result.explanation == Explanation.of(ReasonCategory.UNDECIDED, reasons.DetectorCouldNotRun("pager"))
 
 
 @pytest.mark.parametrize(("bound", "verdict"), [(5.0, "passed"), (1.0, "failed")])
 def test_the_time_to_recover_of_one_probe(bound: float, verdict: str) -> None:
-    world = StateMachineDriver()
-    asserting(world, AssertionKind.RECOVERS, bound, "answers", probe())
-    world.pass_time(39.5)
-    world.answers["answers"] = PROBE_FAILED
-    world.pass_time(3.0)
-    world.answers["answers"] = PROBE_PASSED
-    found = outcome(world.finish("t"))
-    assert found[:2] == (verdict, verdict == "passed")
-    assert (found[2].code, found[2].probe_names()) == ("probeRecovered", ("answers",))
+    driver = StateMachineDriver()
+    submit_with_assertion(driver, AssertionKind.RECOVERS, bound, "answers", probe())
+    driver.pass_time(39.5)
+    driver.answers["answers"] = PROBE_FAILED
+    driver.pass_time(3.0)
+    driver.answers["answers"] = PROBE_PASSED
+    actual = outcome(driver.finish("t"))
+    assert actual[:2] == (verdict, verdict == "passed")
+    assert (actual[2].code, actual[2].probe_names()) == ("probeRecovered", ("answers",))
 
 
-def test_what_never_broke_has_recovered_at_once() -> None:
-    world = StateMachineDriver()
-    asserting(world, AssertionKind.RECOVERS, 5.0, "answers", probe())
-    assert outcome(world.finish("t"))[:2] == ("passed", True)
+def test_a_probe_that_never_failed_counts_as_recovered() -> None:
+    driver = StateMachineDriver()
+    submit_with_assertion(driver, AssertionKind.RECOVERS, 5.0, "answers", probe())
+    assert outcome(driver.finish("t"))[:2] == ("passed", True)
 
 
 @pytest.mark.parametrize(("retries", "verdict"), [(1, "passed"), (3, "failed")])
-def test_retries_are_more_requests_than_before(retries: int, verdict: str) -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (1, 1)
-    asserting(world, AssertionKind.AMPLIFICATION, 2.0, "web")
-    world.pass_time(3.0)
-    world.arriving["web"] = (20, 2)  # the load has begun
-    world.pass_time(7.0)
-    world.arriving["web"] = (20 * retries, 2)
+def test_retry_amplification_compares_the_request_rate_with_the_baseline(retries: int, verdict: str) -> None:
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (1, 1)
+    submit_with_assertion(driver, AssertionKind.AMPLIFICATION, 2.0, "web")
+    driver.pass_time(3.0)
+    driver.arriving["web"] = (20, 2)  # the load has begun
+    driver.pass_time(7.0)
+    driver.arriving["web"] = (20 * retries, 2)
     reason = reasons.RetryAmplification("web", retries, rate_before=20, rate_during=20 * retries, limit=2)
-    assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
+    assert outcome(driver.finish("t")) == (verdict, verdict == "passed", reason)
 
 
 def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_load() -> None:
@@ -132,93 +132,93 @@ def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_l
         (99, "failed", reasons.RequestsContinued("web", pytest.approx(20, abs=0.5), 10)),
     ],
 )
-def test_a_breaker_is_open_when_no_request_comes_any_more(after: int, verdict: str, reason: AnyReason) -> None:
-    """Now and then it lets one through, to see whether the service is there again."""
-    world = StateMachineDriver()
-    world.arriving["web"] = (20, 2)
-    asserting(world, AssertionKind.BREAKER, 10.0, "web")
-    world.pass_time(10.0 + after)
+def test_a_circuit_breaker_counts_as_open_when_requests_stop(after: int, verdict: str, reason: AnyReason) -> None:
+    """A half-open breaker lets an occasional request through to check whether the service is back."""
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (20, 2)
+    submit_with_assertion(driver, AssertionKind.BREAKER, 10.0, "web")
+    driver.pass_time(10.0 + after)
     for second in range(20):
-        world.arriving["web"] = (1, 1) if second % 5 == 4 else (0, 0)
-        world.pass_time(1.0)
-    assert outcome(world.finish("t")) == (verdict, verdict == "passed", reason)
+        driver.arriving["web"] = (1, 1) if second % 5 == 4 else (0, 0)
+        driver.pass_time(1.0)
+    assert outcome(driver.finish("t")) == (verdict, verdict == "passed", reason)
 
 
 @pytest.mark.parametrize("claim", [AssertionKind.AMPLIFICATION, AssertionKind.BREAKER])
-def test_what_nobody_could_count_proves_nothing(claim: AssertionKind) -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (20, 2)
-    asserting(world, claim, 5.0, "web")
-    world.pass_time(10.0)
-    del world.arriving["web"]
+def test_an_assertion_is_inconclusive_without_request_counts(claim: AssertionKind) -> None:
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (20, 2)
+    submit_with_assertion(driver, claim, 5.0, "web")
+    driver.pass_time(10.0)
+    del driver.arriving["web"]
     reason = reasons.NoRateDuringFaults("web")
-    assert outcome(world.finish("t")) == ("inconclusive", None, reason)
+    assert outcome(driver.finish("t")) == ("inconclusive", None, reason)
 
 
 def test_the_first_fault_waits_for_requests_to_compare_with() -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (0, 0)
-    asserting(world, AssertionKind.BREAKER, 5.0, "web")
-    world.pass_time(30.0)
-    assert world.state.tasks["t"].status == "pending"
-    world.arriving["web"] = (20, 2)
-    world.pass_time(10.0)
-    assert world.state.tasks["t"].status == "running"
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (0, 0)
+    submit_with_assertion(driver, AssertionKind.BREAKER, 5.0, "web")
+    driver.pass_time(30.0)
+    assert driver.state.tasks["t"].status == "pending"
+    driver.arriving["web"] = (20, 2)
+    driver.pass_time(10.0)
+    assert driver.state.tasks["t"].status == "running"
 
 
-def test_a_new_leader_gives_them_their_time_again() -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (20, 2)
-    late = step("one", 30.0, delay_before_seconds=90.0)
+def test_a_new_leader_restarts_the_wait_for_baseline_requests() -> None:
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (20, 2)
+    delayed = step("one", 30.0, delay_before_seconds=90.0)
     assertions = (ResolvedAssertion(AssertionKind.BREAKER, 5.0, "web"),)
-    world.accept("t", orchestration("parallel", late, assertions=assertions))
-    world.pass_time(80.0)
-    world.services = SteadyStateEvaluator()
-    world.pass_time(20.0)
-    assert world.state.tasks["t"].status == "running"
+    driver.accept("t", orchestration("parallel", delayed, assertions=assertions))
+    driver.pass_time(80.0)
+    driver.services = SteadyStateEvaluator()
+    driver.pass_time(20.0)
+    assert driver.state.tasks["t"].status == "running"
 
 
-def test_without_such_requests_no_fault_is_injected() -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (0, 0)
-    asserting(world, AssertionKind.BREAKER, 5.0, "web")
-    result = world.finish("t", 70)
+def test_no_fault_is_injected_without_baseline_requests() -> None:
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (0, 0)
+    submit_with_assertion(driver, AssertionKind.BREAKER, 5.0, "web")
+    result = driver.finish("t", 70)
     assert (result.status, result.verdict, result.runs) == ("aborted", "inconclusive", ())
     assert result.explanation == Explanation.of(ReasonCategory.UNKNOWN, TooFewBaselineRequests("web", 0, 0, 20, 5))
 
 
 def test_requests_within_other_protocols_cannot_be_counted() -> None:
-    world = StateMachineDriver()
-    world.arriving["web"] = (0, 20)
-    asserting(world, AssertionKind.AMPLIFICATION, 2.0, "web")
-    assert outcome(world.finish("t"))[1:] == (None, reasons.RequestsNotCountable("web"))
+    driver = StateMachineDriver()
+    driver.arriving["web"] = (0, 20)
+    submit_with_assertion(driver, AssertionKind.AMPLIFICATION, 2.0, "web")
+    assert outcome(driver.finish("t"))[1:] == (None, reasons.RequestsNotCountable("web"))
 
 
-@pytest.mark.parametrize(("found", "verdict"), [(0, "passed"), (2, "failed"), (None, "inconclusive")])
-def test_a_task_waits_for_the_anomalies_of_its_last_minute(found: int | None, verdict: str) -> None:
-    world = StateMachineDriver()
-    asserting(world, AssertionKind.ANOMALIES, 0.0, "")
-    world.pass_time(60.0)
-    assert world.state.tasks["t"].status == "recovering"
+@pytest.mark.parametrize(("anomalies", "verdict"), [(0, "passed"), (2, "failed"), (None, "inconclusive")])
+def test_a_task_waits_for_the_anomalies_of_its_last_minute(anomalies: int | None, verdict: str) -> None:
+    driver = StateMachineDriver()
+    submit_with_assertion(driver, AssertionKind.ANOMALIES, 0.0, "")
+    driver.pass_time(60.0)
+    assert driver.state.tasks["t"].status == "recovering"
     until_ms = START_MS + 60_000
-    for name in world.nodes if found is not None else ("n1", "n2"):
-        failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if found and name == "n1" else None
-        reading = ProbeSample(until_ms, ((1, found or 0 if name == "n1" else 0),), failure)
-        world.services.on_samples(world.now_ms, world.state, name, [TaskSample("t", AssertionSource(0), reading)])
-    result = world.finish("t")
+    for name in driver.nodes if anomalies is not None else ("n1", "n2"):
+        failure = UnexplainedAnomaly("latency_anomaly of latency_p95") if anomalies and name == "n1" else None
+        sample = ProbeSample(until_ms, ((1, anomalies or 0 if name == "n1" else 0),), failure)
+        driver.services.on_samples(driver.now_ms, driver.state, name, [TaskSample("t", AssertionSource(0), sample)])
+    result = driver.finish("t")
     expected = {
         "passed": reasons.UnexplainedAnomalies(0, 0),
         "failed": reasons.UnexplainedAnomalies(2, 0, UnexplainedAnomaly("latency_anomaly of latency_p95"), "n1"),
         "inconclusive": reasons.AnomaliesNotReported("n3"),
     }
     assert outcome(result) == (verdict, {"passed": True, "failed": False}.get(verdict), expected[verdict])
-    assert result.ended_ms < START_MS + (70_000 if found is not None else 125_000)
+    assert result.ended_ms < START_MS + (70_000 if anomalies is not None else 125_000)
 
 
-def test_an_assertion_about_a_proxy_that_nobody_has_is_refused() -> None:
-    world = StateMachineDriver()
-    late = orchestration("parallel", assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "wbe"),))
-    refused = world.submit("t", late)
+def test_an_assertion_about_an_unknown_proxy_is_refused() -> None:
+    driver = StateMachineDriver()
+    misspelled = orchestration("parallel", assertions=(ResolvedAssertion(AssertionKind.BREAKER, 5.0, "wbe"),))
+    refused = driver.submit("t", misspelled)
     assert (refused["error"], refused["hint"]) == (
         "an assertion refers to wbe, which is not a proxy",
         "known proxies: web",

@@ -1,4 +1,4 @@
-"""A saved state: believed only whole, and the beginning of a new cluster."""
+"""Tests of backups: their integrity check, and their use as the initial state of a new cluster."""
 
 from __future__ import annotations
 
@@ -21,39 +21,42 @@ from tests.support.core.state_machine_driver import START_MS, StateMachineDriver
 SAVED = Backup("cluster", "n1", "0.1.0", 7, START_MS, b"state")
 
 
-def busy_world() -> StateMachineDriver:
-    """Tasks that are done, stuck, reverting, paused, pending and running; nodes that are drained and failed."""
-    world = StateMachineDriver(4)
-    world.accept("done", orchestration("parallel", step("one", 5)))
-    world.finish("done")
-    world.nodes["n1"].stuck = True
-    world.accept("stuck", orchestration("sequential", targets=TargetRule(names=("n1",))))
-    world.finish("stuck")
-    world.accept("paused", orchestration("leaderAssigned", step("one", 30)))
-    world.pass_time(3)
-    world.must(c.PauseTask("paused"))
-    world.accept("going", orchestration("leaderAssigned", step("one", 30)))
-    world.settle()
-    world.accept("cancelled", orchestration("parallel", step("one", 30), targets=TargetRule(names=("n2",))))
-    world.settle()
-    world.must(c.CancelTask("cancelled", "enough"))
-    world.accept("offered", orchestration("peerToPeer", step("one", 30), targets=TargetRule(count=2)))
-    world.fail("n4")
-    world.must(c.DrainNode("n3", True))
-    return world
+def busy_cluster() -> StateMachineDriver:
+    """Return a cluster with drained and failed nodes, and with tasks in many states.
+
+    The tasks are done, stuck, reverting, paused, pending or running.
+    """
+    driver = StateMachineDriver(4)
+    driver.accept("done", orchestration("parallel", step("one", 5)))
+    driver.finish("done")
+    driver.nodes["n1"].stuck = True
+    driver.accept("stuck", orchestration("sequential", targets=TargetRule(names=("n1",))))
+    driver.finish("stuck")
+    driver.accept("paused", orchestration("leaderAssigned", step("one", 30)))
+    driver.pass_time(3)
+    driver.must(c.PauseTask("paused"))
+    driver.accept("going", orchestration("leaderAssigned", step("one", 30)))
+    driver.settle()
+    driver.accept("cancelled", orchestration("parallel", step("one", 30), targets=TargetRule(names=("n2",))))
+    driver.settle()
+    driver.must(c.CancelTask("cancelled", "enough"))
+    driver.accept("offered", orchestration("peerToPeer", step("one", 30), targets=TargetRule(count=2)))
+    driver.fail("n4")
+    driver.must(c.DrainNode("n3", True))
+    return driver
 
 
-def test_a_backup_is_what_was_saved() -> None:
+def test_a_backup_survives_a_round_trip() -> None:
     assert decode(encode(SAVED)) == SAVED
 
 
-def test_every_cut_and_every_flipped_byte_is_noticed() -> None:
+def test_every_truncation_and_every_flipped_bit_is_detected() -> None:
     data = encode(SAVED)
-    for place in range(len(data)):
+    for offset in range(len(data)):
         with pytest.raises(ValueError):
-            decode(data[:place])
+            decode(data[:offset])
         with pytest.raises((ValueError, UnsupportedFormat)):  # the latter if the version is hit
-            decode(data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :])
+            decode(data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :])
     with pytest.raises(ValueError, match="truncated or extended"):
         decode(data + b"x")
     with pytest.raises(ValueError, match="raftchaos backup"):
@@ -65,19 +68,19 @@ def test_fields_of_the_wrong_kind_are_refused() -> None:
         decode(encode(replace(SAVED, index="7")))  # type: ignore[arg-type]
 
 
-def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> None:
-    world = busy_world()
-    before = world.machine
-    begin = prepare_restored_state(before.snapshot(), world.now_ms)
-    assert begin.index == before.applied_index + 1
-    assert set(begin.ended_tasks) == set(before.state.tasks)
-    assert set(begin.dropped_nodes) == {"n1", "n2", "n3", "n4"}
+def test_a_restored_state_is_consistent_and_has_no_old_nodes_or_unfinished_tasks() -> None:
+    driver = busy_cluster()
+    before = driver.machine
+    restored = prepare_restored_state(before.snapshot(), driver.now_ms)
+    assert restored.index == before.applied_index + 1
+    assert set(restored.ended_tasks) == set(before.state.tasks)
+    assert set(restored.dropped_nodes) == {"n1", "n2", "n3", "n4"}
     machine = ReplicatedState()
-    machine.restore(begin.state)
+    machine.restore(restored.state)
     state = machine.state
     assert check(state) == []
     assert (machine.applied_index, state.tasks, state.runs, state.nodes, state.unreverted_runs) == (
-        begin.index,
+        restored.index,
         {},
         {},
         {},
@@ -94,22 +97,22 @@ def test_a_restored_state_is_sound_and_nothing_of_the_old_peers_goes_on() -> Non
         assert state.finished_tasks[task] == before.state.finished_tasks[task]
 
 
-def test_halts_in_force_stay_and_a_new_leader_of_a_low_term_is_heard() -> None:
-    world = busy_world()
-    world.must(c.Halt("smoke", "smoke", "n2"))
+def test_a_restored_state_keeps_its_halts_and_accepts_a_leader_with_a_low_term() -> None:
+    driver = busy_cluster()
+    driver.must(c.Halt("smoke", "smoke", "n2"))
     machine = ReplicatedState()
-    machine.restore(prepare_restored_state(world.machine.snapshot(), world.now_ms).state)
+    machine.restore(prepare_restored_state(driver.machine.snapshot(), driver.now_ms).state)
     assert set(machine.state.halts) == {"smoke"}
     started = machine.apply(
         CommittedEntry(machine.applied_index + 1, 1, "", START_MS, c.encode(c.LeaderStarted(1, "n1")))
     )
     assert started["ok"]
-    again = machine.apply(
-        CommittedEntry(machine.applied_index + 1, 1, "", START_MS, c.encode(world.registration("n1")))
+    registered = machine.apply(
+        CommittedEntry(machine.applied_index + 1, 1, "", START_MS, c.encode(driver.registration("n1")))
     )
-    assert again["ok"], "the name is free for a peer with a new data directory"
+    assert registered["ok"], "the name is free for a peer with a new data directory"
 
 
-def test_what_is_no_state_is_refused() -> None:
+def test_an_invalid_snapshot_is_refused() -> None:
     with pytest.raises(ValueError, match="snapshot"):
         prepare_restored_state(b"no state", 0)

@@ -1,4 +1,4 @@
-"""Steps with conditions: decided once, by whoever leads when they are due."""
+"""Tests of conditional steps. The leader evaluates a condition once, when its step is due."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ from tests.support.core.state_machine_driver import (
 MODES = ["parallel", "sequential", "leaderAssigned", "peerToPeer"]
 
 
-def either(expression: str, *, of: int = 1) -> tuple[ResolvedStep, ResolvedStep]:
-    """A step with this condition, and the one that takes place otherwise."""
+def if_else_steps(expression: str, *, of: int = 1) -> tuple[ResolvedStep, ResolvedStep]:
+    """Return a step with the given condition, and a step with its negation."""
     condition = Condition(of, expression)
     return step("then", when=condition), step("else", when=Condition(of, expression, expected_value=False))
 
 
-def taken(world: StateMachineDriver, wanted: ResolvedOrchestration) -> list[int]:
-    """The steps that took place, in their order."""
-    world.accept("t", wanted)
-    world.finish("t")
-    runs = [line.split()[1].split("/") for line in world.timeline("active")]
+def executed_steps(driver: StateMachineDriver, experiment: ResolvedOrchestration) -> list[int]:
+    """Run the experiment, and return the indexes of the executed steps in order."""
+    driver.accept("t", experiment)
+    driver.finish("t")
+    runs = [line.split()[1].split("/") for line in driver.timeline("active")]
     return list(dict.fromkeys(int(run[1]) for run in runs))
 
 
@@ -49,140 +49,150 @@ def taken(world: StateMachineDriver, wanted: ResolvedOrchestration) -> list[int]
         ("probes.answers.bad > 0", [0, 2, 3]),
     ],
 )
-def test_either_a_step_or_its_else_takes_place(mode: str, expression: str, expected: list[int]) -> None:
-    world = StateMachineDriver()
-    steps = (step("first"), *either(expression), step("last"))
-    wanted = orchestration(mode, *steps, variables={"zone": "eu"}, steady_state=(probe(),))
-    assert taken(world, wanted) == expected
-    result = world.result("t")
+def test_exactly_one_of_a_step_and_its_else_branch_runs(mode: str, expression: str, expected: list[int]) -> None:
+    driver = StateMachineDriver()
+    steps = (step("first"), *if_else_steps(expression), step("last"))
+    experiment = orchestration(mode, *steps, variables={"zone": "eu"}, steady_state=(probe(),))
+    assert executed_steps(driver, experiment) == expected
+    result = driver.result("t")
     assert (result.status, result.verdict) == ("completed", "passed")
-    left_out = ({1, 2} - set(expected)).pop()
-    assert [one.status for one in result.steps if one.index == left_out] == ["skipped"]
+    skipped_index = ({1, 2} - set(expected)).pop()
+    assert [step_view.status for step_view in result.steps if step_view.index == skipped_index] == ["skipped"]
     assert {node.outcome for node in result.nodes.values()} <= {"succeeded", "notReached"}
 
 
-@pytest.mark.parametrize(("found", "expected"), [(7.0, [0]), (3.0, [1])])
-def test_the_last_number_that_a_probe_has_found_decides(found: float, expected: list[int]) -> None:
-    world = StateMachineDriver(1)
-    first, other = either("probes.answers.found > 5", of=0)
-    world.accept("t", orchestration("parallel", first, other, steady_state=(probe(),)))
-    world.services.update(world.now_ms, world.state)
-    told = [("n1", 4.0, 0), ("n1", found, 0), ("n1", None, 0), ("n2", 10.0 - found, 1)]  # n2 has asked before n1 did
-    for node, number, ago in told:
-        reading = ProbeSample(world.now_ms - ago, (PROBE_PASSED,), value=number)
-        world.services.on_samples(world.now_ms, world.state, node, [TaskSample("t", ProbeSource(0), reading)])
-    world.finish("t")
-    assert [int(line.split()[1].split("/")[1]) for line in world.timeline("active")] == expected
+@pytest.mark.parametrize(("value", "expected"), [(7.0, [0]), (3.0, [1])])
+def test_a_condition_uses_the_latest_value_of_a_probe(value: float, expected: list[int]) -> None:
+    driver = StateMachineDriver(1)
+    first, other = if_else_steps("probes.answers.found > 5", of=0)
+    driver.accept("t", orchestration("parallel", first, other, steady_state=(probe(),)))
+    driver.services.update(driver.now_ms, driver.state)
+    # The sample of n2 is older than those of n1.
+    reports = [("n1", 4.0, 0), ("n1", value, 0), ("n1", None, 0), ("n2", 10.0 - value, 1)]
+    for node, number, ago in reports:
+        sample = ProbeSample(driver.now_ms - ago, (PROBE_PASSED,), value=number)
+        driver.services.on_samples(driver.now_ms, driver.state, node, [TaskSample("t", ProbeSource(0), sample)])
+    driver.finish("t")
+    assert [int(line.split()[1].split("/")[1]) for line in driver.timeline("active")] == expected
 
 
 def test_a_failed_step_is_known_to_later_ones() -> None:
-    world = StateMachineDriver(1)
-    world.nodes["n1"].fails = {0}
-    steps = (step("first", continue_on_failure=True), *either("steps.first.status == 'failed'"))
-    assert taken(world, orchestration("parallel", *steps)) == [1]
+    driver = StateMachineDriver(1)
+    driver.nodes["n1"].fails = {0}
+    steps = (step("first", continue_on_failure=True), *if_else_steps("steps.first.status == 'failed'"))
+    assert executed_steps(driver, orchestration("parallel", *steps)) == [1]
 
 
-def test_what_one_leader_has_decided_the_next_one_keeps_to() -> None:
-    """The second and third node come to the step when its condition holds no longer."""
-    world = StateMachineDriver()
-    steps = either("probes.answers.asked < 20", of=0)
-    world.accept("t", orchestration("sequential", *steps, steady_state=(probe(),)))
-    world.pass_time(20.0)
-    world.term += 1
-    world.services = SteadyStateEvaluator()
-    world.must(LeaderStarted(world.term, "n2"))
-    world.finish("t")
-    assert [line.split()[1] for line in world.timeline("active")] == ["1/0/n1/1", "1/0/n2/1", "1/0/n3/1"]
+def test_a_new_leader_keeps_the_decision_of_the_previous_one() -> None:
+    """The condition no longer holds when the second and third nodes reach the step."""
+    driver = StateMachineDriver()
+    steps = if_else_steps("probes.answers.asked < 20", of=0)
+    driver.accept("t", orchestration("sequential", *steps, steady_state=(probe(),)))
+    driver.pass_time(20.0)
+    driver.term += 1
+    driver.services = SteadyStateEvaluator()
+    driver.must(LeaderStarted(driver.term, "n2"))
+    driver.finish("t")
+    assert [line.split()[1] for line in driver.timeline("active")] == ["1/0/n1/1", "1/0/n2/1", "1/0/n3/1"]
 
 
 @pytest.mark.parametrize(("wait", "expected"), [(60.0, [0]), (2.0, [1])])
 def test_a_step_waits_until_its_condition_holds(wait: float, expected: list[int]) -> None:
-    """Else it is left out, once its time is over."""
-    world = StateMachineDriver(1)
+    """The step is skipped if its condition does not hold within the waiting time."""
+    driver = StateMachineDriver(1)
     when = Condition(0, "probes.answers.asked > 20", wait_seconds=wait)
     steps = step("then", when=when), step("else", when=replace(when, expected_value=False))
-    assert taken(world, orchestration("parallel", *steps, steady_state=(probe(),))) == expected
+    assert executed_steps(driver, orchestration("parallel", *steps, steady_state=(probe(),))) == expected
 
 
 def test_each_iteration_decides_anew() -> None:
-    world = StateMachineDriver()
-    steps = either("probes.answers.asked < 20", of=0)
-    world.accept("t", orchestration("parallel", *steps, iterations=3, steady_state=(probe(),)))
-    world.finish("t")
-    assert [line.split()[1] for line in world.timeline("active") if "n1" in line] == [
+    driver = StateMachineDriver()
+    steps = if_else_steps("probes.answers.asked < 20", of=0)
+    driver.accept("t", orchestration("parallel", *steps, iterations=3, steady_state=(probe(),)))
+    driver.finish("t")
+    assert [line.split()[1] for line in driver.timeline("active") if "n1" in line] == [
         "1/0/n1/1",
         "2/1/n1/1",
         "3/1/n1/1",
     ]
 
 
-def test_steps_side_by_side_wait_for_the_decision_of_their_condition() -> None:
-    world = StateMachineDriver()
-    wanted = orchestration("parallel", *either("zone == 1", of=0), step("last"), steps_in_parallel=True)
-    assert sorted(taken(world, replace(wanted, variables={"zone": 2}))) == [1, 2]
+def test_parallel_steps_wait_until_their_condition_is_evaluated() -> None:
+    driver = StateMachineDriver()
+    experiment = orchestration("parallel", *if_else_steps("zone == 1", of=0), step("last"), steps_in_parallel=True)
+    assert sorted(executed_steps(driver, replace(experiment, variables={"zone": 2}))) == [1, 2]
 
 
 @pytest.mark.parametrize(
-    ("expression", "found"),
+    ("expression", "error_text"),
     [
         ("1 / zone == 1", "division by zero"),
         ("(1 if zone) > 0", "no else section"),
         ("zone['\\ud800']", "an invalid expression"),
     ],
 )
-def test_without_a_decision_nothing_is_injected(expression: str, found: str) -> None:
-    world = StateMachineDriver()
-    assert taken(world, orchestration("parallel", *either(expression, of=0), variables={"zone": 0})) == []
-    result = world.result("t")
+def test_nothing_is_injected_if_a_condition_cannot_be_evaluated(expression: str, error_text: str) -> None:
+    driver = StateMachineDriver()
+    assert (
+        executed_steps(driver, orchestration("parallel", *if_else_steps(expression, of=0), variables={"zone": 0})) == []
+    )
+    result = driver.result("t")
     assert (result.status, result.verdict) == ("failed", "inconclusive")
     (reason,) = result.explanation.reasons
     assert isinstance(reason, ConditionNotEvaluated)
     assert reason.step == "then"
-    assert found in reason.error
+    assert error_text in reason.error
 
 
-def test_a_task_that_has_left_out_all_steps_has_tried_nothing() -> None:
-    world = StateMachineDriver()
+def test_a_task_whose_steps_are_skipped_or_cannot_be_evaluated_is_inconclusive() -> None:
+    driver = StateMachineDriver()
     steps = step("a", when=Condition(0, "false")), step("b", when=Condition(1, "1 / 0 == 1"))
-    assert taken(world, orchestration("parallel", *steps)) == []
-    assert (world.result("t").status, world.result("t").verdict) == ("failed", "inconclusive")
+    assert executed_steps(driver, orchestration("parallel", *steps)) == []
+    assert (driver.result("t").status, driver.result("t").verdict) == ("failed", "inconclusive")
 
 
 def test_if_no_condition_holds_nothing_is_proved() -> None:
-    world = StateMachineDriver()
-    assert taken(world, orchestration("parallel", step("a", when=Condition(0, "false")), steady_state=(probe(),))) == []
-    result = world.result("t")
+    driver = StateMachineDriver()
+    assert (
+        executed_steps(
+            driver, orchestration("parallel", step("a", when=Condition(0, "false")), steady_state=(probe(),))
+        )
+        == []
+    )
+    result = driver.result("t")
     assert (result.status, result.verdict) == ("completed", "inconclusive")
     assert result.explanation == Explanation.of(ReasonCategory.NO_EVIDENCE, NoConditionHeld())
 
 
 def test_a_service_must_be_healthy_also_after_a_step_that_was_left_out() -> None:
-    world = StateMachineDriver()
-    world.answers["answers"] = PROBE_FAILED
+    driver = StateMachineDriver()
+    driver.answers["answers"] = PROBE_FAILED
     steps = (step("a", when=Condition(0, "false")), step("b"))
-    assert taken(world, orchestration("parallel", *steps, steady_state=(probe(),))) == []
-    assert world.result("t").verdict == "inconclusive"
+    assert executed_steps(driver, orchestration("parallel", *steps, steady_state=(probe(),))) == []
+    assert driver.result("t").verdict == "inconclusive"
 
 
 @pytest.mark.parametrize("expression", ["true", "false"])
-def test_all_stages_of_a_search_share_its_condition(expression: str) -> None:
-    world = StateMachineDriver()
+def test_all_stages_of_a_bisection_share_its_condition(expression: str) -> None:
+    driver = StateMachineDriver()
     when = Condition(0, expression)
     stages = [
         step(f"slow {value}", stage=StepStage("slow", "latencyMs", value), when=when) for value in (50.0, 60.0, 70.0)
     ]
     other = step("other", when=Condition(0, expression, expected_value=False))
-    found = taken(world, orchestration("parallel", *stages, other, steady_state=(probe(),)))
-    assert found == ([0, 2] if expression == "true" else [3])
-    assert (BreakingPoint("slow", "latencyMs", survives=70) in world.result("t").explanation.reasons) is (
+    executed = executed_steps(driver, orchestration("parallel", *stages, other, steady_state=(probe(),)))
+    assert executed == ([0, 2] if expression == "true" else [3])
+    assert (BreakingPoint("slow", "latencyMs", survives=70) in driver.result("t").explanation.reasons) is (
         expression == "true"
     )
 
 
-def test_a_preview_shows_both_and_their_conditions() -> None:
-    world = StateMachineDriver()
-    seen = dry_run(world.state, orchestration("parallel", *either("probes.answers.bad > 0", of=0)), world.now_ms)
-    assert [(one.when, len(one.runs)) for one in seen.steps] == [
+def test_a_dry_run_shows_both_branches_with_their_conditions() -> None:
+    driver = StateMachineDriver()
+    preview = dry_run(
+        driver.state, orchestration("parallel", *if_else_steps("probes.answers.bad > 0", of=0)), driver.now_ms
+    )
+    assert [(step_view.when, len(step_view.runs)) for step_view in preview.steps] == [
         ("probes.answers.bad > 0", 3),
         ("not (probes.answers.bad > 0)", 3),
     ]

@@ -1,4 +1,4 @@
-"""The state machine: repeats, snapshots, hashes, newer releases, events."""
+"""Tests of the state machine: deduplication, snapshots, hashes, newer releases and events."""
 
 from __future__ import annotations
 
@@ -28,126 +28,126 @@ from raftchaos.model.state.resolved import TargetRule
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 
-def busy_world() -> StateMachineDriver:
-    """A state that holds something of everything."""
-    world = StateMachineDriver(4)
-    world.accept("done", orchestration("parallel", step("one", 5)))
-    world.finish("done")
-    world.nodes["n1"].stuck = True
-    world.accept("stuck", orchestration("sequential", targets=TargetRule(names=("n1",))))
-    world.finish("stuck")
-    world.accept("offered", orchestration("peerToPeer", step("one", 30), targets=TargetRule(count=2)))
-    world.accept("paused", orchestration("leaderAssigned", step("one", 30)))
-    world.pass_time(3)
-    world.must(c.PauseTask("paused"))
-    world.must(c.Halt("lifted", "x", "n1"))
-    world.must(c.Resume(["lifted"]))
-    world.accept("going", orchestration("leaderAssigned", step("one", 30)))
-    world.settle()
-    world.fail("n4")
-    world.must(c.DrainNode("n3", True))
-    world.must(c.Halt("h", "smoke", "n2"))
-    return world
+def busy_cluster() -> StateMachineDriver:
+    """Return a cluster whose state contains every kind of record."""
+    driver = StateMachineDriver(4)
+    driver.accept("done", orchestration("parallel", step("one", 5)))
+    driver.finish("done")
+    driver.nodes["n1"].stuck = True
+    driver.accept("stuck", orchestration("sequential", targets=TargetRule(names=("n1",))))
+    driver.finish("stuck")
+    driver.accept("offered", orchestration("peerToPeer", step("one", 30), targets=TargetRule(count=2)))
+    driver.accept("paused", orchestration("leaderAssigned", step("one", 30)))
+    driver.pass_time(3)
+    driver.must(c.PauseTask("paused"))
+    driver.must(c.Halt("lifted", "x", "n1"))
+    driver.must(c.Resume(["lifted"]))
+    driver.accept("going", orchestration("leaderAssigned", step("one", 30)))
+    driver.settle()
+    driver.fail("n4")
+    driver.must(c.DrainNode("n3", True))
+    driver.must(c.Halt("h", "smoke", "n2"))
+    return driver
 
 
-def test_it_is_what_the_log_drives() -> None:
+def test_the_replicated_state_implements_the_state_machine_protocol() -> None:
     machine: StateMachine = ReplicatedState()
     assert isinstance(machine, ReplicatedState)
 
 
 def test_a_repeated_request_changes_nothing_and_is_answered_the_same() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration())
-    world.plan()
-    ask = c.StartRun("t/1/0/n1/1", "n1", 1, "dir-n1", ["proxy:web"])
-    first = world.do(ask, "n1:1:7")
-    before = world.state
-    again = world.do(ask, "n1:1:7")
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration())
+    driver.plan()
+    command = c.StartRun("t/1/0/n1/1", "n1", 1, "dir-n1", ["proxy:web"])
+    first = driver.do(command, "n1:1:7")
+    before = driver.state
+    repeated = driver.do(command, "n1:1:7")
     assert first["granted"]
-    assert again == {**first, "repeated": True}
-    assert world.state is before
-    assert world.machine.applied_index == len(world.log)
-    assert not world.do(ask, "n1:1:8")["ok"]
+    assert repeated == {**first, "repeated": True}
+    assert driver.state is before
+    assert driver.machine.applied_index == len(driver.log)
+    assert not driver.do(command, "n1:1:8")["ok"]
 
 
 def test_a_refusal_is_repeated_too() -> None:
-    world = StateMachineDriver(1)
-    world.must(c.Halt("h", "", "n1"))
-    assert not world.submit("t", orchestration())["ok"]
-    world.must(c.Resume(["h"]))
-    again = world.submit("t", orchestration())
-    assert again["code"] == "halted"
-    assert "the task id t was refused before: the cluster is halted" in again["error"]  # it is not halted any more
-    assert "another" in again["hint"]
-    assert not world.state.tasks
+    driver = StateMachineDriver(1)
+    driver.must(c.Halt("h", "", "n1"))
+    assert not driver.submit("t", orchestration())["ok"]
+    driver.must(c.Resume(["h"]))
+    repeated = driver.submit("t", orchestration())
+    assert repeated["code"] == "halted"
+    assert "the task id t was refused before: the cluster is halted" in repeated["error"]  # it is not halted any more
+    assert "another" in repeated["hint"]
+    assert not driver.state.tasks
 
 
-def test_the_window_always_remembers_half_and_never_more_than_all() -> None:
-    window = ResultCache()
-    for place in range(limits.MAX_DEDUP_REQUESTS * 2):
-        window.remember(f"r{place}", {"ok": True, "n": place})
-        assert len(window) <= limits.MAX_DEDUP_REQUESTS
+def test_the_result_cache_keeps_at_least_half_of_its_capacity_and_never_exceeds_it() -> None:
+    cache = ResultCache()
+    for number in range(limits.MAX_DEDUP_REQUESTS * 2):
+        cache.remember(f"r{number}", {"ok": True, "n": number})
+        assert len(cache) <= limits.MAX_DEDUP_REQUESTS
     newest = limits.MAX_DEDUP_REQUESTS * 2
-    for place in range(newest - limits.MAX_DEDUP_REQUESTS // 2, newest):
-        assert window.find(f"r{place}") == {"ok": True, "n": place}
-    assert window.find("r0") is None
+    for number in range(newest - limits.MAX_DEDUP_REQUESTS // 2, newest):
+        assert cache.find(f"r{number}") == {"ok": True, "n": number}
+    assert cache.find("r0") is None
 
 
-def test_the_window_is_bounded_in_bytes() -> None:
-    window = ResultCache()
-    for place in range(3000):
-        window.remember(f"r{place}", {"ok": False, "error": "x" * 1000})
-    older, younger = window.generations()
+def test_the_result_cache_is_bounded_in_bytes() -> None:
+    cache = ResultCache()
+    for number in range(3000):
+        cache.remember(f"r{number}", {"ok": False, "error": "x" * 1000})
+    older, younger = cache.generations()
     assert sum(len(key) + len(value) for key, value in older + younger) <= limits.MAX_DEDUP_BYTES
 
 
 def test_a_snapshot_gives_back_the_same_state_and_hash() -> None:
-    world = busy_world()
-    data = world.machine.snapshot()
-    other = ReplicatedState()
-    other.restore(data)
-    assert other.state == world.state
-    assert other.snapshot() == data
-    assert other.state_hash() == world.machine.state_hash()
-    assert other.applied_index == world.machine.applied_index
-    assert list(other.state.finished_tasks) == list(world.state.finished_tasks)
+    driver = busy_cluster()
+    data = driver.machine.snapshot()
+    replica = ReplicatedState()
+    replica.restore(data)
+    assert replica.state == driver.state
+    assert replica.snapshot() == data
+    assert replica.state_hash() == driver.machine.state_hash()
+    assert replica.applied_index == driver.machine.applied_index
+    assert list(replica.state.finished_tasks) == list(driver.state.finished_tasks)
 
 
-def test_a_restored_replica_goes_on_like_the_others() -> None:
-    world = busy_world()
-    other = ReplicatedState()
-    other.restore(world.machine.snapshot())
-    start = len(world.log)
-    world.must(c.Resume(["h"]))
-    world.must(c.DrainNode("n3", False))
-    world.submit("next", orchestration("leaderAssigned"))
-    world.pass_time(5)
-    for entry in world.log[start:]:
-        other.apply(entry)
-    assert other.state_hash() == world.machine.state_hash()
+def test_a_restored_replica_stays_identical_to_the_others() -> None:
+    driver = busy_cluster()
+    replica = ReplicatedState()
+    replica.restore(driver.machine.snapshot())
+    start = len(driver.log)
+    driver.must(c.Resume(["h"]))
+    driver.must(c.DrainNode("n3", False))
+    driver.submit("next", orchestration("leaderAssigned"))
+    driver.pass_time(5)
+    for entry in driver.log[start:]:
+        replica.apply(entry)
+    assert replica.state_hash() == driver.machine.state_hash()
 
 
 def test_entries_that_a_snapshot_holds_are_not_applied_again() -> None:
-    world = StateMachineDriver(2)
-    known = world.do(c.DrainNode("n1", True), "n2:1:1")
-    other = ReplicatedState()
-    other.restore(world.machine.snapshot())
-    assert other.apply(world.log[-1]) == {**known, "repeated": True}
-    assert other.apply(world.log[0])["code"] == "outcome-unknown"
-    assert other.state_hash() == world.machine.state_hash()
+    driver = StateMachineDriver(2)
+    first_result = driver.do(c.DrainNode("n1", True), "n2:1:1")
+    replica = ReplicatedState()
+    replica.restore(driver.machine.snapshot())
+    assert replica.apply(driver.log[-1]) == {**first_result, "repeated": True}
+    assert replica.apply(driver.log[0])["code"] == "outcome-unknown"
+    assert replica.state_hash() == driver.machine.state_hash()
 
 
-def test_the_snapshot_is_small_and_the_hash_is_kept() -> None:
-    world = busy_world()
-    assert len(world.machine.snapshot()) < 20_000
-    assert world.machine.state_hash() is world.machine.state_hash()
-    before = world.machine.state_hash()
-    world.must(c.Resume(["h"]))
-    assert world.machine.state_hash() != before
+def test_the_snapshot_is_small_and_the_hash_is_cached() -> None:
+    driver = busy_cluster()
+    assert len(driver.machine.snapshot()) < 20_000
+    assert driver.machine.state_hash() is driver.machine.state_hash()
+    before = driver.machine.state_hash()
+    driver.must(c.Resume(["h"]))
+    assert driver.machine.state_hash() != before
 
 
 def _damaged(index: int, value: Any) -> bytes:
-    parts = msgpack.unpackb(busy_world().machine.snapshot())
+    parts = msgpack.unpackb(busy_cluster().machine.snapshot())
     parts[index] = value
     return bytes(msgpack.packb(parts))
 
@@ -165,7 +165,7 @@ def _damaged(index: int, value: Any) -> bytes:
         msgpack.packb(["raftchaos-state", snapshot.VERSION, 2, 3]),
     ],
 )
-def test_what_is_no_snapshot_is_refused(data: bytes) -> None:
+def test_an_invalid_snapshot_is_refused(data: bytes) -> None:
     machine = ReplicatedState()
     with pytest.raises(ValueError):
         machine.restore(data)
@@ -175,82 +175,81 @@ def test_what_is_no_snapshot_is_refused(data: bytes) -> None:
 @pytest.mark.parametrize("index", range(15))
 @pytest.mark.parametrize("value", [None, -1, "x", [1], [[]], [{}], [["x"]], b"123", 2**63, True, 1.5])
 def test_a_damaged_part_is_refused_and_changes_nothing(index: int, value: Any) -> None:
-    place = index + 2
-    if value in {13: (["x"],), 4: ("x",)}.get(place, ()):
-        return  # another believable value
-    world = StateMachineDriver(1)
-    before = world.machine.state_hash()
+    position = index + 2
+    if value in {13: (["x"],), 4: ("x",)}.get(position, ()):
+        return  # The replacement is valid at this position.
+    driver = StateMachineDriver(1)
+    before = driver.machine.state_hash()
     with pytest.raises(ValueError):
-        world.machine.restore(_damaged(place, value))
-    assert world.machine.state_hash() == before
+        driver.machine.restore(_damaged(position, value))
+    assert driver.machine.state_hash() == before
 
 
-def test_every_cut_of_a_snapshot_is_refused() -> None:
-    data = busy_world().machine.snapshot()
+def test_a_truncated_snapshot_is_refused() -> None:
+    data = busy_cluster().machine.snapshot()
     for size in range(0, len(data), 97):
         with pytest.raises(ValueError):
             snapshot.unpack(data[:size])
 
 
 def test_a_snapshot_that_contradicts_itself_is_refused() -> None:
-    world = busy_world()
-    run = next(iter(world.state.runs.values()))
-    lonely = replace(world.state, tasks={}, runs={run.id: run})
-    data = snapshot.pack(snapshot.Snapshot(5, lonely, ResultCache()))
+    driver = busy_cluster()
+    run = next(iter(driver.state.runs.values()))
+    orphaned_state = replace(driver.state, tasks={}, runs={run.id: run})
+    data = snapshot.pack(snapshot.Snapshot(5, orphaned_state, ResultCache()))
     with pytest.raises(ValueError, match="belongs to no unfinished task"):
         snapshot.unpack(data)
 
 
 def test_a_command_of_a_newer_release_stops_the_peer_and_changes_nothing() -> None:
-    world = StateMachineDriver(1)
-    before = world.state
-    index = world.machine.applied_index
+    driver = StateMachineDriver(1)
+    before = driver.state
+    index = driver.machine.applied_index
     unknown = bytes(msgpack.packb([c.VERSION, "teleportNode", {"name": "n1"}]))
-    result = world.machine.apply(CommittedEntry(index + 1, 1, "r1", START_MS, unknown))
+    result = driver.machine.apply(CommittedEntry(index + 1, 1, "r1", START_MS, unknown))
     assert not result["ok"]
-    assert "teleportNode" in world.machine.incompatibility_reason
-    assert "upgrade" in world.machine.incompatibility_reason
-    world.machine.apply(CommittedEntry(index + 2, 1, "r2", START_MS, c.encode(c.DrainNode("n1", True))))
-    assert world.state is before
-    assert world.machine.applied_index == index
-    assert world.machine.state_hash()
-    with pytest.raises(
-        HostEnvironmentError, match="teleportNode"
-    ):  # as that of a later index it would hide what it lacks
-        world.machine.snapshot()
+    assert "teleportNode" in driver.machine.incompatibility_reason
+    assert "upgrade" in driver.machine.incompatibility_reason
+    driver.machine.apply(CommittedEntry(index + 2, 1, "r2", START_MS, c.encode(c.DrainNode("n1", True))))
+    assert driver.state is before
+    assert driver.machine.applied_index == index
+    assert driver.machine.state_hash()
+    # A snapshot with a later index would hide that the command was not applied.
+    with pytest.raises(HostEnvironmentError, match="teleportNode"):
+        driver.machine.snapshot()
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1\xff", b"\x01", msgpack.packb([c.VERSION, "drainNode", {"name": "x"}])])
-def test_what_is_no_command_is_answered_and_passed_over(data: bytes) -> None:
-    world = StateMachineDriver(1)
-    index = world.machine.applied_index + 1
-    result = world.machine.apply(CommittedEntry(index, 1, "r", START_MS, data))
+def test_a_malformed_command_is_refused_and_skipped(data: bytes) -> None:
+    driver = StateMachineDriver(1)
+    index = driver.machine.applied_index + 1
+    result = driver.machine.apply(CommittedEntry(index, 1, "r", START_MS, data))
     assert result["code"] == "usage"
-    assert world.machine.applied_index == index
-    assert not world.machine.incompatibility_reason
+    assert driver.machine.applied_index == index
+    assert not driver.machine.incompatibility_reason
 
 
 @pytest.mark.parametrize("depth", [100, 1000, 1015])
-def test_what_is_nested_too_deeply_is_refused_like_anything_else(depth: int) -> None:
-    """An exception here would end one peer after the other, and each again after its start."""
+def test_a_deeply_nested_command_is_refused_without_an_exception(depth: int) -> None:
+    """An exception here would crash every peer in turn, and again after each restart."""
     fields = [msgpack.packb(c.VERSION), msgpack.packb(c.SubmitTask.kind), b"\x82", msgpack.packb("id")]
     fields += [msgpack.packb("t"), msgpack.packb("orchestration"), b"\x81\xa1a" * depth, b"\x80"]
     machine = ReplicatedState()
-    answer = machine.apply(CommittedEntry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
-    assert (answer["code"], machine.applied_index, machine.incompatibility_reason) == ("usage", 1, "")
+    result = machine.apply(CommittedEntry(1, 1, "n1:1:1", START_MS, b"\x94" + b"".join(fields) + b"\xc0"))
+    assert (result["code"], machine.applied_index, machine.incompatibility_reason) == ("usage", 1, "")
 
 
 def test_texts_of_the_state_do_not_depend_on_what_python_can_print() -> None:
-    """Peers may run different releases of Python, and each knows more characters: `repr` shows them differently."""
-    world = StateMachineDriver(1)
-    world.nodes["n1"].touched = 0
-    world.accept("t", orchestration("parallel", step("\ue000")))
-    assert world.finish("t").reason == "no evidence: latency of the step '\ue000' touched nothing"
-    assert "'\ue000?'" in world.do(c.CancelTask("\ue000\n"))["error"]
+    """Peers may run Python releases with different Unicode tables, which changes the output of `repr`."""
+    driver = StateMachineDriver(1)
+    driver.nodes["n1"].touched = 0
+    driver.accept("t", orchestration("parallel", step("\ue000")))
+    assert driver.finish("t").reason == "no evidence: latency of the step '\ue000' touched nothing"
+    assert "'\ue000?'" in driver.do(c.CancelTask("\ue000\n"))["error"]
 
 
-def test_a_defect_is_answered_alike_everywhere_and_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_draft: Transaction, _command: c.DrainNode) -> dict[str, Any]:
+def test_an_exception_in_a_handler_is_recorded_and_leaves_the_state_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
+    def broken(_transaction: Transaction, _command: c.DrainNode) -> dict[str, Any]:
         raise ZeroDivisionError("oops")
 
     machine = StateMachineDriver(1).machine
@@ -264,13 +263,13 @@ def test_a_defect_is_answered_alike_everywhere_and_told(monkeypatch: pytest.Monk
     assert "oops" in machine.internal_errors[-1]
 
 
-def test_events_tell_what_happened_in_order() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration("parallel", step("one", 5)))
-    world.finish("t")
-    events = world.machine.events.after(0, 0)
-    places = [(event.index, event.number) for event in events]
-    assert places == sorted(set(places))
+def test_events_are_emitted_in_order() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 5)))
+    driver.finish("t")
+    events = driver.machine.events.after(0, 0)
+    positions = [(event.index, event.number) for event in events]
+    assert positions == sorted(set(positions))
     kinds = [str(event.type) for event in events if event.task == "t"]
     assert kinds == ["taskSubmitted", "taskStatus", *["runStatus"] * 4, "taskStatus"]
     assert events[-1].data == {
@@ -282,7 +281,7 @@ def test_events_tell_what_happened_in_order() -> None:
     json.dumps([event.to_dict() for event in events])
 
 
-def test_the_event_log_knows_what_it_no_longer_has() -> None:
+def test_the_event_log_tracks_its_last_dropped_position() -> None:
     log = EventLog(capacity=3)
     log.add(Event(index, 0, EventType.HALTED, 0) for index in range(1, 6))
     assert log.last_dropped_position == (2, 0)
@@ -293,22 +292,22 @@ def test_the_event_log_knows_what_it_no_longer_has() -> None:
     assert log.last_dropped_position > (9, 0)
 
 
-def test_a_subscriber_that_raises_is_ended_and_told() -> None:
-    world = StateMachineDriver(1)
-    seen: list[Event] = []
+def test_an_exception_in_a_subscriber_is_recorded_and_does_not_affect_the_others() -> None:
+    driver = StateMachineDriver(1)
+    received: list[Event] = []
 
     def broken(_event: Event) -> None:
         raise KeyError("mine")
 
-    world.machine.events.subscribe(broken)
-    cancel = world.machine.events.subscribe(seen.append)
-    entry = CommittedEntry(world.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
-    world.machine.apply(entry)
-    assert len(seen) == 1
-    assert "KeyError" in world.machine.internal_errors[-1]
+    driver.machine.events.subscribe(broken)
+    cancel = driver.machine.events.subscribe(received.append)
+    entry = CommittedEntry(driver.machine.applied_index + 1, 1, "", START_MS, c.encode(c.Halt("h", "", "n1")))
+    driver.machine.apply(entry)
+    assert len(received) == 1
+    assert "KeyError" in driver.machine.internal_errors[-1]
     cancel()
-    world.machine.apply(entry._replace(index=entry.index + 1, command=c.encode(c.Resume(["h"]))))
-    assert len(seen) == 1
+    driver.machine.apply(entry._replace(index=entry.index + 1, command=c.encode(c.Resume(["h"]))))
+    assert len(received) == 1
 
 
 _REPLAY = """
@@ -332,7 +331,7 @@ print(machine.state_hash(), seen.hexdigest())
 
 
 def test_the_same_log_gives_the_same_state_answers_plans_and_events_with_any_hash_seed() -> None:
-    log = bytes(msgpack.packb([list(entry) for entry in busy_world().log]))
+    log = bytes(msgpack.packb([list(entry) for entry in busy_cluster().log]))
     root = Path(__file__).resolve().parents[3]
     outputs = {
         subprocess.run(
@@ -351,15 +350,15 @@ def test_the_same_log_gives_the_same_state_answers_plans_and_events_with_any_has
 
 
 def test_states_are_never_changed_once_they_are_published() -> None:
-    world = StateMachineDriver(3)
-    kept: list[tuple[Any, Any]] = []
-    world.accept("t", orchestration("peerToPeer", step("one", 5), targets=TargetRule(count=2)))
+    driver = StateMachineDriver(3)
+    history: list[tuple[Any, Any]] = []
+    driver.accept("t", orchestration("peerToPeer", step("one", 5), targets=TargetRule(count=2)))
     for _ in range(20):
-        kept.append((world.state, _copy(world.state)))
-        world.now_ms += 500
-        world.settle()
-    world.must(c.Halt("h", "", "n1"))
-    for state, copy in kept:
+        history.append((driver.state, _copy(driver.state)))
+        driver.now_ms += 500
+        driver.settle()
+    driver.must(c.Halt("h", "", "n1"))
+    for state, copy in history:
         assert _copy(state) == copy
 
 

@@ -1,4 +1,4 @@
-"""The four modes as time-lines: when each run became active and ended, on which node."""
+"""Tests of the four coordination modes, as timelines of when and where each run starts and ends."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tests.support.reasons import assert_reason
 
 
 def test_parallel_runs_each_step_everywhere_with_a_barrier() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("parallel", step("one", 10), step("two", 5, delay_before_seconds=2)))
-    assert world.finish("t").verdict == "observed"
-    assert world.timeline("active", "succeeded", "completed") == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("parallel", step("one", 10), step("two", 5, delay_before_seconds=2)))
+    assert driver.finish("t").verdict == "observed"
+    assert driver.timeline("active", "succeeded", "completed") == [
         "  0.0 1/0/n1/1 active n1",
         "  0.0 1/0/n2/1 active n2",
         "  0.0 1/0/n3/1 active n3",
@@ -35,12 +35,12 @@ def test_parallel_runs_each_step_everywhere_with_a_barrier() -> None:
 
 
 def test_parallel_passes_the_barrier_without_a_lost_node_and_fails() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
-    world.pass_time(4)
-    world.fail("n2")
-    result = world.finish("t")
-    assert world.timeline("interrupted", "skipped", "succeeded", "failed") == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
+    driver.pass_time(4)
+    driver.fail("n2")
+    result = driver.finish("t")
+    assert driver.timeline("interrupted", "skipped", "succeeded", "failed") == [
         "  4.0 1/0/n2/1 interrupted n2 (nodeFailed)",
         " 10.0 1/0/n1/1 succeeded n1",
         " 10.0 1/0/n3/1 succeeded n3",
@@ -56,31 +56,31 @@ def test_parallel_passes_the_barrier_without_a_lost_node_and_fails() -> None:
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])
 def test_a_drained_node_may_be_restarted_amid_a_task(mode: str) -> None:
-    """Its peer is away longer than the leader waits for it."""
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration(mode, step("one", 10), step("two", 5, delay_before_seconds=5)))
-    world.pass_time(4)
-    world.must(c.DrainNode("n2", True))
-    world.pass_time(8)
-    world.fail("n2")
-    result = world.finish("t")
-    assert (result.status, result.verdict) == ("completed", "inconclusive"), "nobody knows how it would have been there"
+    """The peer is down for longer than the leader's failure timeout."""
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration(mode, step("one", 10), step("two", 5, delay_before_seconds=5)))
+    driver.pass_time(4)
+    driver.must(c.DrainNode("n2", True))
+    driver.pass_time(8)
+    driver.fail("n2")
+    result = driver.finish("t")
+    assert (result.status, result.verdict) == ("completed", "inconclusive"), "the effect on that node is unknown"
 
 
 def test_parallel_ignores_a_lost_node_where_the_step_says_so() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True)))
-    world.pass_time(4)
-    world.fail("n2")
-    assert world.finish("t").verdict == "observed"
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True)))
+    driver.pass_time(4)
+    driver.fail("n2")
+    assert driver.finish("t").verdict == "observed"
 
 
 def test_a_fault_that_fails_ends_the_task_and_reverts_the_others() -> None:
-    world = StateMachineDriver(3)
-    world.nodes["n2"].fails.add(0)
-    world.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
-    result = world.finish("t")
-    assert world.timeline("failed", "interrupted", "reverting") == [
+    driver = StateMachineDriver(3)
+    driver.nodes["n2"].fails.add(0)
+    driver.accept("t", orchestration("parallel", step("one", 10), step("two", 5)))
+    result = driver.finish("t")
+    assert driver.timeline("failed", "interrupted", "reverting") == [
         "  0.0 1/0/n2/1 failed n2 (it cannot be injected)",
         "  0.0 task reverting",
         "  0.0 1/0/n1/1 reverting n1 (stepFailed)",
@@ -96,18 +96,18 @@ def test_a_fault_that_fails_ends_the_task_and_reverts_the_others() -> None:
 
 
 def test_a_fault_that_fails_is_ignored_where_the_step_says_so() -> None:
-    world = StateMachineDriver(2)
-    world.nodes["n2"].fails.add(0)
-    world.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True), step("two", 5)))
-    assert world.finish("t").status == "completed"
-    assert "  0.0 1/0/n2/1 failed n2 (it cannot be injected)" in world.lines
+    driver = StateMachineDriver(2)
+    driver.nodes["n2"].fails.add(0)
+    driver.accept("t", orchestration("parallel", step("one", 10, continue_on_failure=True), step("two", 5)))
+    assert driver.finish("t").status == "completed"
+    assert "  0.0 1/0/n2/1 failed n2 (it cannot be injected)" in driver.lines
 
 
 def test_sequential_takes_one_node_after_the_other_through_the_whole_list() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("sequential", step("one", 4), step("two", 3, delay_before_seconds=1)))
-    assert world.finish("t").verdict == "observed"
-    assert world.timeline("active", "succeeded") == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("sequential", step("one", 4), step("two", 3, delay_before_seconds=1)))
+    assert driver.finish("t").verdict == "observed"
+    assert driver.timeline("active", "succeeded") == [
         "  0.0 1/0/n1/1 active n1",
         "  4.0 1/0/n1/1 succeeded n1",
         "  5.0 1/1/n1/1 active n1",
@@ -124,15 +124,15 @@ def test_sequential_takes_one_node_after_the_other_through_the_whole_list() -> N
 
 
 def test_sequential_does_not_move_the_list_of_a_lost_node() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("sequential", step("one", 4), step("two", 3)))
-    world.pass_time(5)
-    world.nodes["n1"].up = False  # cut off: nothing is known yet, and nothing may start elsewhere
-    world.pass_time(5)
-    assert not [line for line in world.lines if "n2" in line]
-    world.fail("n1")
-    result = world.finish("t")
-    assert world.timeline("active", "interrupted", "failed") == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("sequential", step("one", 4), step("two", 3)))
+    driver.pass_time(5)
+    driver.nodes["n1"].up = False  # cut off: nothing is known yet, and nothing may start elsewhere
+    driver.pass_time(5)
+    assert not [line for line in driver.lines if "n2" in line]
+    driver.fail("n1")
+    result = driver.finish("t")
+    assert driver.timeline("active", "interrupted", "failed") == [
         "  0.0 1/0/n1/1 active n1",
         "  4.0 1/1/n1/1 active n1",
         " 10.0 1/1/n1/1 interrupted n1 (nodeFailed)",
@@ -146,11 +146,11 @@ def test_sequential_does_not_move_the_list_of_a_lost_node() -> None:
 
 
 def test_leader_assigned_gives_each_step_to_the_least_loaded_node() -> None:
-    world = StateMachineDriver(3)
-    world.accept("a", orchestration("leaderAssigned", step("one", 10)))
-    world.accept("b", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
-    world.finish("b")
-    assert world.timeline("active") == [
+    driver = StateMachineDriver(3)
+    driver.accept("a", orchestration("leaderAssigned", step("one", 10)))
+    driver.accept("b", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
+    driver.finish("b")
+    assert driver.timeline("active") == [
         "  0.0 1/0/n1/1 active n1",
         "  0.0 1/0/n2/1 active n2",
         " 10.0 1/1/n1/1 active n1",
@@ -158,12 +158,12 @@ def test_leader_assigned_gives_each_step_to_the_least_loaded_node() -> None:
 
 
 def test_leader_assigned_moves_a_lost_step_to_another_node() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
-    world.pass_time(3)
-    world.fail("n1")
-    assert world.finish("t").verdict == "observed"
-    assert world.timeline("active", "interrupted", "succeeded") == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("leaderAssigned", step("one", 10), step("two", 5)))
+    driver.pass_time(3)
+    driver.fail("n1")
+    assert driver.finish("t").verdict == "observed"
+    assert driver.timeline("active", "interrupted", "succeeded") == [
         "  0.0 1/0/n1/1 active n1",
         "  3.0 1/0/n1/1 interrupted n1 (nodeFailed)",
         "  3.0 1/0/n2/2 active n2",
@@ -174,25 +174,25 @@ def test_leader_assigned_moves_a_lost_step_to_another_node() -> None:
 
 
 def test_leader_assigned_prefers_another_node_to_the_one_that_lost_it() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("leaderAssigned", step("one", 10)))
-    world.pass_time(3)
-    world.restart("n1")
-    world.finish("t")
-    assert world.timeline("interrupted", "active")[1:] == [
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("leaderAssigned", step("one", 10)))
+    driver.pass_time(3)
+    driver.restart("n1")
+    driver.finish("t")
+    assert driver.timeline("interrupted", "active")[1:] == [
         "  3.0 1/0/n1/1 interrupted n1 (peerRestarted)",
         "  3.0 1/0/n2/2 active n2",
     ]
 
 
 def test_leader_assigned_gives_up_after_its_retries() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("leaderAssigned", step("one", 10, retries=1), step("two", 5)))
-    world.pass_time(1)
-    world.fail("n1")
-    world.pass_time(1)
-    world.fail("n2")
-    result = world.finish("t")
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("leaderAssigned", step("one", 10, retries=1), step("two", 5)))
+    driver.pass_time(1)
+    driver.fail("n1")
+    driver.pass_time(1)
+    driver.fail("n2")
+    result = driver.finish("t")
     assert result.status == "failed"
     assert result.explanation == Explanation.of(
         ReasonCategory.STEP_FAILED, StepFailed("one", "n2", "lost", "nodeFailed")
@@ -202,20 +202,20 @@ def test_leader_assigned_gives_up_after_its_retries() -> None:
 
 @pytest.mark.parametrize("mode", ["leaderAssigned", "peerToPeer"])
 def test_a_step_goes_to_a_node_that_finds_a_target(mode: str) -> None:
-    world = StateMachineDriver(4)
+    driver = StateMachineDriver(4)
     for name in ("n1", "n2", "n4"):
-        world.nodes[name].blind = True
-    world.accept("t", orchestration(mode, step("one", 10, retries=0)))
-    assert world.finish("t").verdict == "observed"
-    assert [line.split()[3] for line in world.timeline("active")] == ["n3"]
+        driver.nodes[name].blind = True
+    driver.accept("t", orchestration(mode, step("one", 10, retries=0)))
+    assert driver.finish("t").verdict == "observed"
+    assert [line.split()[3] for line in driver.timeline("active")] == ["n3"]
 
 
 def test_leader_assigned_ends_when_no_node_finds_a_target() -> None:
-    world = StateMachineDriver(3)
-    for node in world.nodes.values():
+    driver = StateMachineDriver(3)
+    for node in driver.nodes.values():
         node.blind = True
-    world.accept("t", orchestration("leaderAssigned", step("one", 10)))
-    result = world.finish("t", 5)
+    driver.accept("t", orchestration("leaderAssigned", step("one", 10)))
+    result = driver.finish("t", 5)
     assert result.explanation == Explanation.of(
         ReasonCategory.STEP_FAILED, StepFailed("one", "n3", "notRun", "it found no target there")
     )
@@ -223,26 +223,26 @@ def test_leader_assigned_ends_when_no_node_finds_a_target() -> None:
 
 
 def test_leader_assigned_without_any_node_is_skipped_in_time() -> None:
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration("leaderAssigned", step("one", 10, retries=0)))
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("leaderAssigned", step("one", 10, retries=0)))
     for name in ("n1", "n2"):
-        world.fail(name)
-    result = world.finish("t", 20)
+        driver.fail(name)
+    result = driver.finish("t", 20)
     assert result.status == "failed"
     assert_reason(result.explanation, StepFailed, run_reason=NOT_REQUESTED)
 
 
-def test_peer_to_peer_the_first_in_the_log_takes_it() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
-    world.plan()
-    runs = world.state.runs_of("t")
+def test_peer_to_peer_grants_a_run_to_the_first_request_in_the_log() -> None:
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
+    driver.plan()
+    runs = driver.state.runs_of("t")
     assert [str(run.id) for run in runs] == ["t/1/0/*/1", "t/1/0/*/2"]
-    assert world.start(runs[0], "n3")["granted"]
-    assert not world.start(runs[0], "n2")["ok"]
-    assert not world.start(runs[1], "n3")["ok"]  # it has one of this step already
-    assert world.start(runs[1], "n2")["granted"]
-    result = world.finish("t")
+    assert driver.start(runs[0], "n3")["granted"]
+    assert not driver.start(runs[0], "n2")["ok"]
+    assert not driver.start(runs[1], "n3")["ok"]  # it has one of this step already
+    assert driver.start(runs[1], "n2")["granted"]
+    result = driver.finish("t")
     assert result.verdict == "observed"
     assert {name: node.outcome for name, node in result.nodes.items()} == {
         "n1": "notReached",
@@ -251,13 +251,13 @@ def test_peer_to_peer_the_first_in_the_log_takes_it() -> None:
     }
 
 
-def test_peer_to_peer_offers_again_what_its_taker_lost() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
-    world.pass_time(3)
-    world.fail("n1")
-    assert world.finish("t").verdict == "observed"
-    assert world.timeline("active", "interrupted", "succeeded") == [
+def test_peer_to_peer_offers_a_lost_run_again() -> None:
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("peerToPeer", step("one", 10), targets=TargetRule(count=2)))
+    driver.pass_time(3)
+    driver.fail("n1")
+    assert driver.finish("t").verdict == "observed"
+    assert driver.timeline("active", "interrupted", "succeeded") == [
         "  0.0 1/0/*/1 active n1",
         "  0.0 1/0/*/2 active n2",
         "  3.0 1/0/*/1 interrupted n1 (nodeFailed)",
@@ -267,25 +267,25 @@ def test_peer_to_peer_offers_again_what_its_taker_lost() -> None:
     ]
 
 
-def test_peer_to_peer_an_offer_that_nobody_takes_is_skipped_in_time() -> None:
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration("peerToPeer", step("one", 10), step("two", 5)))
-    for node in world.nodes.values():
+def test_peer_to_peer_skips_an_unclaimed_offer_after_a_timeout() -> None:
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("peerToPeer", step("one", 10), step("two", 5)))
+    for node in driver.nodes.values():
         node.asks = False
-    result = world.finish("t", 20)
+    result = driver.finish("t", 20)
     assert result.status == "failed"
     assert [item.status for item in result.steps] == ["skipped", "notReached"]
 
 
 def test_pause_cuts_a_run_short_and_resume_gives_it_the_time_that_is_left() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration("parallel", step("one", 10)))
-    world.pass_time(4)
-    world.must(c.PauseTask("t"))
-    world.pass_time(20)
-    world.must(c.ResumeTask("t"))
-    assert world.finish("t").verdict == "observed"
-    assert world.timeline("active", "interrupted", "succeeded") == [
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 10)))
+    driver.pass_time(4)
+    driver.must(c.PauseTask("t"))
+    driver.pass_time(20)
+    driver.must(c.ResumeTask("t"))
+    assert driver.finish("t").verdict == "observed"
+    assert driver.timeline("active", "interrupted", "succeeded") == [
         "  0.0 1/0/n1/1 active n1",
         "  4.0 1/0/n1/1 interrupted n1 (paused)",
         " 24.0 1/0/n1/2 active n1",
@@ -294,21 +294,21 @@ def test_pause_cuts_a_run_short_and_resume_gives_it_the_time_that_is_left() -> N
 
 
 def test_a_paused_task_ends_at_its_deadline() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration("parallel", step("one", 10), deadline_seconds=30))
-    world.pass_time(4)
-    world.must(c.PauseTask("t"))
-    result = world.finish("t", 40)
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 10), deadline_seconds=30))
+    driver.pass_time(4)
+    driver.must(c.PauseTask("t"))
+    result = driver.finish("t", 40)
     assert (result.status, result.verdict) == ("failed", "inconclusive")
     assert result.explanation.category is ReasonCategory.DEADLINE
 
 
 def test_a_task_that_waits_for_the_limits_of_another_is_not_skipped() -> None:
-    world = StateMachineDriver(3)
+    driver = StateMachineDriver(3)
     one_node = SafetyLimits(max_nodes=1)
-    world.accept("a", orchestration("leaderAssigned", step("one", 20), limits=one_node))
-    world.accept("b", orchestration("leaderAssigned", step("one", 5)))
-    world.finish("a")
-    result = world.finish("b")
+    driver.accept("a", orchestration("leaderAssigned", step("one", 20), limits=one_node))
+    driver.accept("b", orchestration("leaderAssigned", step("one", 5)))
+    driver.finish("a")
+    result = driver.finish("b")
     assert result.verdict == "observed"
-    assert world.timeline("active") == ["  0.0 1/0/n1/1 active n1", " 20.0 1/0/n2/1 active n2"]
+    assert driver.timeline("active") == ["  0.0 1/0/n1/1 active n1", " 20.0 1/0/n2/1 active n2"]

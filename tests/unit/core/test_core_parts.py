@@ -1,4 +1,4 @@
-"""Targeting, history, transitions, invariants: each by itself."""
+"""Unit tests of targeting, size bounds, transitions, task summaries, invariants and verdicts."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def _nodes(*names: str, **labels: str) -> dict[str, Node]:
 # ---- targeting
 
 
-def test_a_smaller_part_is_within_a_larger_one_and_nodes_keep_their_place() -> None:
-    names = [f"n{place:03}" for place in range(100)]
+def test_a_smaller_percentage_selects_a_subset_in_a_stable_order() -> None:
+    names = [f"n{index:03}" for index in range(100)]
     chosen = {}
     for percent in (10, 30, 50, 100):
         document = orchestration(targets=TargetRule(percent=percent))
@@ -57,7 +57,7 @@ def test_a_smaller_part_is_within_a_larger_one_and_nodes_keep_their_place() -> N
 
 
 @pytest.mark.parametrize(("percent", "expected"), [(1, 1), (33, 1), (34, 2), (50, 2), (67, 3), (100, 3)])
-def test_a_part_of_the_targets_is_rounded_up(percent: int, expected: int) -> None:
+def test_a_percentage_of_targets_is_rounded_up(percent: int, expected: int) -> None:
     document = orchestration(targets=TargetRule(percent=percent))
     assert len(targeting.select_nodes(_nodes("a", "b", "c"), document).names) == expected
 
@@ -81,7 +81,7 @@ def test_a_selector_needs_all_of_its_labels() -> None:
     assert targeting.select_nodes(nodes, orchestration(targets=every)).names == ("a", "b")
 
 
-def test_takers_are_chosen_from_all_that_match() -> None:
+def test_peer_to_peer_keeps_all_matching_nodes_as_candidates() -> None:
     document = orchestration("peerToPeer", targets=TargetRule(count=2))
     assert targeting.select_nodes(_nodes("a", "b", "c"), document).names == ("a", "b", "c")
 
@@ -95,10 +95,10 @@ def test_the_faults_on_proxies_are_those_of_the_catalogue() -> None:
 
 
 @pytest.mark.parametrize("mode", ["parallel", "leaderAssigned", "peerToPeer"])
-def test_what_is_reserved_for_a_task_holds_the_largest_that_it_can_become(mode: str) -> None:
-    names = [f"n{place}".ljust(limits.MAX_NAME_LENGTH, "x") for place in range(4)]
+def test_the_reserved_bytes_cover_the_largest_possible_task(mode: str) -> None:
+    names = [f"n{index}".ljust(limits.MAX_NAME_LENGTH, "x") for index in range(4)]
     nodes = {name: Node(name, 1, "d", "a:1", "a:2", proxies=("p" * limits.MAX_NAME_LENGTH,)) for name in names}
-    steps = [step(f"s{place}", 5, retries=2) for place in range(5)]
+    steps = [step(f"s{index}", 5, retries=2) for index in range(5)]
     document = orchestration(mode, *steps, targets=TargetRule(count=2))
     task = Task("t" * limits.MAX_TASK_ID_LENGTH, document, tuple(names), limits.MAX_NODES, START_MS, START_MS)
     state = ClusterState(tasks={task.id: task})
@@ -116,7 +116,7 @@ def test_what_is_reserved_for_a_task_holds_the_largest_that_it_can_become(mode: 
 
 def _largest_run(key: RunId, node: str) -> Run:
     big = 2**62
-    counts = {f"{place}".ljust(limits.MAX_EFFECT_NAME_LENGTH, "c"): big for place in range(limits.MAX_EFFECT_COUNTERS)}
+    counts = {f"{index}".ljust(limits.MAX_EFFECT_NAME_LENGTH, "c"): big for index in range(limits.MAX_EFFECT_COUNTERS)}
     return Run(
         key,
         RunStatus.REVERT_FAILED,
@@ -135,84 +135,86 @@ def _largest_run(key: RunId, node: str) -> Run:
 
 
 def test_the_largest_state_fits_a_snapshot() -> None:
-    window = ResultCache()
-    for place in range(limits.MAX_DEDUP_REQUESTS):
-        window.remember(f"{place}".rjust(40, "r"), {"ok": False, "error": "x" * 1000})
+    cache = ResultCache()
+    for index in range(limits.MAX_DEDUP_REQUESTS):
+        cache.remember(f"{index}".rjust(40, "r"), {"ok": False, "error": "x" * 1000})
     halts = {}
-    for place in range(limits.MAX_ACTIVE_HALTS):
-        name = f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "h")
+    for index in range(limits.MAX_ACTIVE_HALTS):
+        name = f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "h")
         halts[name] = HaltRecord(name, "r" * limits.MAX_REASON_LENGTH, "n" * limits.MAX_NAME_LENGTH, START_MS)
     state = ClusterState(
         finished_tasks={
-            f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "t"): b"x" * limits.MAX_FINISHED_TASK_BYTES
-            for place in range(1000)
+            f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "t"): b"x" * limits.MAX_FINISHED_TASK_BYTES
+            for index in range(1000)
         },
-        retired_task_hashes={place.to_bytes(8, "big"): None for place in range(limits.MAX_RETIRED_TASK_IDS)},
+        retired_task_hashes={index.to_bytes(8, "big"): None for index in range(limits.MAX_RETIRED_TASK_IDS)},
         halts=halts,
         lifted_halts={
-            f"{place}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for place in range(limits.MAX_LIFTED_HALTS)
+            f"{index}".rjust(limits.MAX_TASK_ID_LENGTH, "l"): None for index in range(limits.MAX_LIFTED_HALTS)
         },
         access=_largest_access(),
-        notices={f"{place}": _largest_notice(place) for place in range(limits.MAX_PENDING_NOTICES)},
+        notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
     )
-    packed = snapshot.pack(snapshot.Snapshot(2**60, state, window))
+    packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
     assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES <= limits.MAX_SNAPSHOT_BYTES
 
 
-def _largest_notice(place: int) -> Notice:
+def _largest_notice(index: int) -> Notice:
     name = "n" * limits.MAX_NAME_LENGTH
     task = "t" * limits.MAX_TASK_ID_LENGTH
     run = str(RunId(task, 1, 199, name, 99_999))
-    names = tuple(f"{each}".rjust(limits.MAX_NAME_LENGTH, "r") for each in range(limits.MAX_NOTIFIERS))
-    why = "r" * limits.MAX_NOTICE_REASON_BYTES
-    return Notice(f"{2**60}-{place}", "revertFailed", 2**60, task, run, name, "revertFailed", "", why, name, names)
+    names = tuple(f"{number}".rjust(limits.MAX_NAME_LENGTH, "r") for number in range(limits.MAX_NOTIFIERS))
+    reason = "r" * limits.MAX_NOTICE_REASON_BYTES
+    return Notice(f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names)
 
 
 def _largest_access() -> Access:
     name = "n" * limits.MAX_NAME_LENGTH
     big = 2**60
     tokens = {
-        f"{place:016}": ApiToken(f"{place:016}", name, "operator", bytes(32), big, big, name)
-        for place in range(limits.MAX_API_TOKENS)
+        f"{index:016}": ApiToken(f"{index:016}", name, "operator", bytes(32), big, big, name)
+        for index in range(limits.MAX_API_TOKENS)
     }
     joins = {
-        f"{place:016}": JoinToken(f"{place:016}", bytes(32), big, big, True, name, name, name)
-        for place in range(limits.MAX_JOIN_TOKENS)
+        f"{index:016}": JoinToken(f"{index:016}", bytes(32), big, big, True, name, name, name)
+        for index in range(limits.MAX_JOIN_TOKENS)
     }
-    marks = ("a" * 64, "b" * 64)
+    fingerprints = ("a" * 64, "b" * 64)
     return Access(
         tokens=tokens,
         join_tokens=joins,
-        authorities={mark: TrustedAuthority(mark, "x" * limits.MAX_PEM_LENGTH) for mark in marks},
-        signer=marks[0],
-        identities={
-            f"{place}".rjust(limits.MAX_NAME_LENGTH, "n"): NodeIdentity(
-                f"{place}".rjust(limits.MAX_NAME_LENGTH, "n"), marks, marks[0], marks[0]
-            )
-            for place in range(limits.MAX_NODES)
+        authorities={
+            fingerprint: TrustedAuthority(fingerprint, "x" * limits.MAX_PEM_LENGTH) for fingerprint in fingerprints
         },
-        revoked_directories={f"{place:032}": big for place in range(limits.MAX_REVOKED_DIRECTORIES)},
+        signer=fingerprints[0],
+        identities={
+            f"{index}".rjust(limits.MAX_NAME_LENGTH, "n"): NodeIdentity(
+                f"{index}".rjust(limits.MAX_NAME_LENGTH, "n"), fingerprints, fingerprints[0], fingerprints[0]
+            )
+            for index in range(limits.MAX_NODES)
+        },
+        revoked_directories={f"{index:032}": big for index in range(limits.MAX_REVOKED_DIRECTORIES)},
     )
 
 
 # ---- transitions
 
 
-def test_the_tables_hold_together() -> None:
-    left = {move.before for move in transitions.RUN_TRANSITIONS if move.before}
-    reached = {move.after for move in transitions.RUN_TRANSITIONS}
+def test_the_transition_tables_are_consistent() -> None:
+    sources = {transition.before for transition in transitions.RUN_TRANSITIONS if transition.before}
+    reached = {transition.after for transition in transitions.RUN_TRANSITIONS}
     assert reached == set(RunStatus)
-    assert left == {RunStatus.PLANNED, *LIVE_RUN_STATUSES}
-    ends = {move.after for move in transitions.TASK_TRANSITIONS} - {
-        move.before for move in transitions.TASK_TRANSITIONS
+    assert sources == {RunStatus.PLANNED, *LIVE_RUN_STATUSES}
+    ends = {transition.after for transition in transitions.TASK_TRANSITIONS} - {
+        transition.before for transition in transitions.TASK_TRANSITIONS
     }
     assert ends == FINAL_TASK_STATUSES
-    for moves in (transitions.RUN_TRANSITIONS, transitions.TASK_TRANSITIONS):
-        assert len(set(moves)) == len(moves)
-        assert all(move.cause in c.KINDS for move in moves)
+    for table in (transitions.RUN_TRANSITIONS, transitions.TASK_TRANSITIONS):
+        assert len(set(table)) == len(table)
+        assert all(transition.cause in c.KINDS for transition in table)
 
 
-def test_a_move_that_is_not_in_the_table_is_a_defect() -> None:
+def test_a_transition_outside_the_table_raises() -> None:
     assert transitions.is_legal_for_run(RunStatus.PLANNED, "startRun", RunStatus.GRANTED)
     with pytest.raises(transitions.IllegalTransitionError, match="from skipped to granted because of startRun"):
         transitions.check_run(RunStatus.SKIPPED, "startRun", RunStatus.GRANTED)
@@ -223,25 +225,25 @@ def test_a_move_that_is_not_in_the_table_is_a_defect() -> None:
 # ---- history
 
 
-def _finished(
+def _summarize_task(
     nodes: int, steps: int, reason: str = "", name: int = 8, services: int = 0, faults: int = 1
 ) -> task_summary.FinishedTask:
-    names = tuple(f"n{place:0{name - 1}}" for place in range(nodes))
-    several = tuple(ResolvedFault("latency", {"latencyMs": 1.0}) for _ in range(faults))
-    document = orchestration("parallel", *(step(f"step {place}", 5, faults=several) for place in range(steps)))
-    proxies = tuple(f"{place:0{limits.MAX_PROXY_NAME_LENGTH}}" for place in range(services))
+    names = tuple(f"n{index:0{name - 1}}" for index in range(nodes))
+    step_faults = tuple(ResolvedFault("latency", {"latencyMs": 1.0}) for _ in range(faults))
+    document = orchestration("parallel", *(step(f"step {index}", 5, faults=step_faults) for index in range(steps)))
+    proxies = tuple(f"{index:0{limits.MAX_PROXY_NAME_LENGTH}}" for index in range(services))
     task = Task(
         "task-1", document, names, limits.MAX_NODES, START_MS, START_MS + 1, started_ms=START_MS, services=proxies
     )
     runs = [
         Run(
-            RunId("task-1", 1, place, node, 1),
+            RunId("task-1", 1, index, node, 1),
             RunStatus.FAILED if node == names[-1] else RunStatus.SUCCEEDED,
             node,
             reason=reason,
             effects=({"touched": 3, "bytes": 1000},) * faults,
         )
-        for place in range(steps)
+        for index in range(steps)
         for node in names
     ]
     end = Conclusion(TaskStatus.FAILED, Verdict.FAILED, Explanation.of(None, NoNodeMatched()))
@@ -250,8 +252,8 @@ def _finished(
     return task_summary.decode_summary(data)
 
 
-def test_a_small_task_is_remembered_whole() -> None:
-    summary = _finished(2, 2)
+def test_the_summary_of_a_small_task_is_complete() -> None:
+    summary = _summarize_task(2, 2)
     assert summary.omitted_details == ()
     both = {"bytes": 2000, "touched": 6}
     assert summary.steps[0] == task_summary.FinishedStep(
@@ -265,23 +267,23 @@ def test_a_small_task_is_remembered_whole() -> None:
     assert summary.outcomes == {"succeeded": 1, "failed": 1}
 
 
-def test_an_ended_task_says_what_was_asked() -> None:
-    world = StateMachineDriver(1)
+def test_a_finished_task_keeps_its_description_and_parameters() -> None:
+    driver = StateMachineDriver(1)
     fault = ResolvedFault("http_error", {"proxy": ["web"], "statusCode": 503, "body": "down " * 100})
-    world.accept("t", orchestration("parallel", step("one", 10, faults=(fault,)), description="Do clients cope?"))
-    world.finish("t")
-    view = find_task(world.state, "t", world.now_ms)
+    driver.accept("t", orchestration("parallel", step("one", 10, faults=(fault,)), description="Do clients cope?"))
+    driver.finish("t")
+    view = find_task(driver.state, "t", driver.now_ms)
     assert view.description == "Do clients cope?"
-    (shown,) = view.steps[0].faults
-    assert shown.parameters["statusCode"] == 503
-    assert shown.parameters["body"].startswith("down down ")
-    assert len(shown.parameters["body"].encode()) <= 128
+    (fault_view,) = view.steps[0].faults
+    assert fault_view.parameters["statusCode"] == 503
+    assert fault_view.parameters["body"].startswith("down down ")
+    assert len(fault_view.parameters["body"].encode()) <= 128
 
 
-def test_what_does_not_fit_is_shed_in_order_and_told() -> None:
-    assert _finished(10, 10).omitted_details == ("runs",)
-    assert _finished(60, 2).omitted_details == ("runs", "probes", "node effects")
-    many = _finished(120, 2, reason="it broke")
+def test_a_large_summary_omits_details_in_order_and_lists_them() -> None:
+    assert _summarize_task(10, 10).omitted_details == ("runs",)
+    assert _summarize_task(60, 2).omitted_details == ("runs", "probes", "node effects")
+    many = _summarize_task(120, 2, reason="it broke")
     details = ("step details", "node details")
     assert many.omitted_details == ("runs", "probes", "node effects", "parameters", "pods", "assertions", *details)
     assert len(many.nodes) == 120
@@ -289,7 +291,7 @@ def test_what_does_not_fit_is_shed_in_order_and_told() -> None:
 
 
 def test_the_largest_task_keeps_the_outcomes_and_the_nodes_that_failed() -> None:
-    summary = _finished(limits.MAX_NODES, 20, name=limits.MAX_NAME_LENGTH, services=limits.MAX_TASK_SERVICES)
+    summary = _summarize_task(limits.MAX_NODES, 20, name=limits.MAX_NAME_LENGTH, services=limits.MAX_TASK_SERVICES)
     assert len(summary.services) == limits.MAX_TASK_SERVICES
     assert summary.outcomes == {"succeeded": 499, "failed": 1}
     assert summary.nodes_omitted == limits.MAX_NODES - len(summary.nodes)
@@ -306,9 +308,9 @@ def test_the_largest_task_keeps_the_outcomes_and_the_nodes_that_failed() -> None
 )
 @example(nodes=1, steps=20, reason="", name=5, faults=16)
 def test_a_summary_always_fits_and_always_loads(nodes: int, steps: int, reason: str, name: int, faults: int) -> None:
-    found = _finished(nodes, steps, reason, name, limits.MAX_TASK_SERVICES, faults)
-    assert sum(found.outcomes.values()) == nodes
-    assert found.nodes
+    summary = _summarize_task(nodes, steps, reason, name, limits.MAX_TASK_SERVICES, faults)
+    assert sum(summary.outcomes.values()) == nodes
+    assert summary.nodes
 
 
 @pytest.mark.parametrize("data", [b"", b"\x80", b"\x01", b"\xc1", b"\x81\xa7version\x01"])
@@ -318,13 +320,13 @@ def test_bytes_that_are_no_summary_are_refused(data: bytes) -> None:
 
 
 def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration("parallel", step("one", 10)))
-    world.pass_time(4)
-    world.must(c.PauseTask("t"))
-    world.settle()
-    world.must(c.ResumeTask("t"))
-    result = world.finish("t")
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 10)))
+    driver.pass_time(4)
+    driver.must(c.PauseTask("t"))
+    driver.settle()
+    driver.must(c.ResumeTask("t"))
+    result = driver.finish("t")
     assert result.nodes["n1"].outcome == "succeeded"
     assert result.nodes["n1"].affected_count == 10
     assert [run.status for run in result.runs] == ["interrupted", "succeeded"]
@@ -333,50 +335,57 @@ def test_a_paused_attempt_does_not_make_its_node_look_interrupted() -> None:
 # ---- clocks
 
 
-def test_a_new_leader_gives_planned_runs_their_whole_time_again() -> None:
-    world = StateMachineDriver(1)
-    world.nodes["n1"].asks = False
-    world.accept("t", orchestration())
-    world.pass_time(limits.OFFER_TIMEOUT - 1)
-    world.now_ms += 3_600_000  # the next leader's clock is an hour ahead
-    world.term = 2
-    world.must(c.LeaderStarted(2, "n2"))
-    run = world.state.runs_of("t")[0]
-    assert not is_offer_expired(world.state, world.now_ms, run)
-    assert is_offer_expired(world.state, world.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
+def test_a_new_leader_restarts_the_offer_timeout_of_planned_runs() -> None:
+    driver = StateMachineDriver(1)
+    driver.nodes["n1"].asks = False
+    driver.accept("t", orchestration())
+    driver.pass_time(limits.OFFER_TIMEOUT - 1)
+    driver.now_ms += 3_600_000  # the next leader's clock is an hour ahead
+    driver.term = 2
+    driver.must(c.LeaderStarted(2, "n2"))
+    run = driver.state.runs_of("t")[0]
+    assert not is_offer_expired(driver.state, driver.now_ms, run)
+    assert is_offer_expired(driver.state, driver.now_ms + int(limits.OFFER_TIMEOUT * 1000) + 1, run)
 
 
-# ---- invariants see what is wrong
+# ---- invariants
 
 
-def _broken(world: StateMachineDriver, **changes: Any) -> list[str]:
-    return invariants.check(replace(world.state, **changes))
+def _violations_with(driver: StateMachineDriver, **changes: Any) -> list[str]:
+    return invariants.check(replace(driver.state, **changes))
 
 
-def _change(run: Run, **changes: Any) -> dict[RunId, Run]:
+def _runs_with(run: Run, **changes: Any) -> dict[RunId, Run]:
     return {run.id: replace(run, **changes)}
 
 
-def test_the_invariants_see_what_must_not_be() -> None:
-    world = StateMachineDriver(3)
-    world.accept("t", orchestration("sequential", step("one", 50), limits=SafetyLimits(max_nodes=1)))
-    world.pass_time(1)
-    state = world.state
-    run = world.state.runs_of("t")[0]
-    task = world.state.tasks["t"]
+def test_the_invariant_check_detects_violations() -> None:
+    driver = StateMachineDriver(3)
+    driver.accept("t", orchestration("sequential", step("one", 50), limits=SafetyLimits(max_nodes=1)))
+    driver.pass_time(1)
+    state = driver.state
+    run = driver.state.runs_of("t")[0]
+    task = driver.state.tasks["t"]
     assert invariants.check(state) == []
     other = replace(run, id=run.id._replace(node="n2"), node="n2")
     two = {**state.runs, other.id: other}
-    assert {word for text in _broken(world, runs=two) for word in text.split()} >= {"sequential", "allows"}
+    assert {word for violation in _violations_with(driver, runs=two) for word in violation.split()} >= {
+        "sequential",
+        "allows",
+    }
     same = replace(run, id=run.id._replace(step=0, attempt=2))
-    texts = _broken(world, runs={**state.runs, same.id: same})
-    assert any("into proxy:web of n1" in text for text in texts)
-    assert any("two open runs" in text for text in texts)
-    assert any("not registered" in text for text in _broken(world, runs=_change(run, incarnation=9)))
-    assert any("not a target" in text for text in _broken(world, runs=_change(run, node="ghost")))
-    assert any("belongs to no unfinished task" in text for text in _broken(world, tasks={}))
+    violations = _violations_with(driver, runs={**state.runs, same.id: same})
+    assert any("into proxy:web of n1" in violation for violation in violations)
+    assert any("two open runs" in violation for violation in violations)
+    assert any(
+        "not registered" in violation for violation in _violations_with(driver, runs=_runs_with(run, incarnation=9))
+    )
+    assert any(
+        "not a target" in violation for violation in _violations_with(driver, runs=_runs_with(run, node="ghost"))
+    )
+    assert any("belongs to no unfinished task" in violation for violation in _violations_with(driver, tasks={}))
     paused = {"t": replace(task, status=TaskStatus.PAUSED)}
-    assert any("is paused and has runs" in text for text in _broken(world, tasks=paused))
+    assert any("is paused and has runs" in violation for violation in _violations_with(driver, tasks=paused))
     failed = {**state.nodes, "n1": replace(state.nodes["n1"], status=NodeStatus.FAILED)}
     assert invariants.check(replace(state, nodes=failed))
 
@@ -398,10 +407,10 @@ def test_a_verdict_needs_evidence_of_every_fault_of_every_step() -> None:
     assert conclude(Progress(task, good[:3]), Evaluation()).explanation.reasons == (
         FaultTouchedNothing("latency", "two"),
     )
-    why = "no request reached proxy web while it was slowed"
-    told = [*good[:2], replace(good[2], reason=why)]
-    assert conclude(Progress(task, told), Evaluation()).explanation == Explanation.of(
-        ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "two", why)
+    reason = "no request reached proxy web while it was slowed"
+    with_reason = [*good[:2], replace(good[2], reason=reason)]
+    assert conclude(Progress(task, with_reason), Evaluation()).explanation == Explanation.of(
+        ReasonCategory.NO_EVIDENCE, FaultTouchedNothing("latency", "two", reason)
     )
 
 
@@ -431,7 +440,7 @@ def test_a_one_shot_run_that_may_have_happened_is_not_attempted_again(mode: str,
         task = Task("t", orchestration(mode, step_), ("a", "b"), 9, START_MS, START_MS)
         lost = Run(RunId("t", 1, 0, "a", 1), RunStatus.INTERRUPTED, "a", granted_ms=START_MS, reason=reason)
         assert slot_state(task, step_, [lost]) is state
-        left_out = replace(lost, status=RunStatus.SKIPPED, granted_ms=0)
-        assert slot_state(task, step_, [left_out]) is not SlotState.SUCCEEDED
+        skipped = replace(lost, status=RunStatus.SKIPPED, granted_ms=0)
+        assert slot_state(task, step_, [skipped]) is not SlotState.SUCCEEDED
         failure = step_failure(Progress(task, [lost]), 0, "" if mode == "leaderAssigned" else "0", SlotState.LOST)
         assert failure.may_have_happened is step_.one_shot

@@ -1,5 +1,8 @@
-"""Random lives of a cluster: whatever happens, the invariants hold after each command, no run is granted twice, and
-every accepted task ends once the trouble is over. And: no command that can be decoded makes `apply` raise."""
+"""Randomized tests of the state machine.
+
+In any history of a cluster, the invariants hold after each command, no run is granted twice, and every accepted task
+ends once the disruptions stop. In addition, no command that can be decoded makes `apply` raise.
+"""
 
 from __future__ import annotations
 
@@ -48,26 +51,26 @@ MODES = ("parallel", "sequential", "leaderAssigned", "peerToPeer")
 
 names = st.sampled_from(NODES)
 documents = st.builds(
-    lambda mode, steps, limit, count, iterations, together, stages: orchestration(
+    lambda mode, steps, limit, count, iterations, in_parallel, stages: orchestration(
         mode,
         *steps,
         limits=SafetyLimits(max_nodes=limit),
         targets=TargetRule(count=count),
         deadline_seconds=60.0,
         iterations=iterations,
-        steps_in_parallel=together,
-        rollout=ResolvedRollout(tuple(TargetRule(count=one) for one in stages), 2.0)
+        steps_in_parallel=in_parallel,
+        rollout=ResolvedRollout(tuple(TargetRule(count=stage_size) for stage_size in stages), 2.0)
         if stages and mode == "parallel"
         else None,
     ),
     st.sampled_from(MODES),
     st.lists(
         st.builds(
-            lambda seconds, delay, go_on, retries, backoff: step(
+            lambda seconds, delay, continue_on_failure, retries, backoff: step(
                 "s",
                 seconds,
                 delay_before_seconds=delay,
-                continue_on_failure=go_on,
+                continue_on_failure=continue_on_failure,
                 retries=retries,
                 backoff_seconds=backoff,
             ),
@@ -88,13 +91,13 @@ documents = st.builds(
 )
 
 
-class ClusterLife(RuleBasedStateMachine):
-    """Four nodes, trouble, and then peace."""
+class ClusterHistory(RuleBasedStateMachine):
+    """A cluster of four nodes that suffers random disruptions and then recovers."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.world = StateMachineDriver(len(NODES))
-        self.world.machine.events.subscribe(self.note)
+        self.driver = StateMachineDriver(len(NODES))
+        self.driver.machine.events.subscribe(self.count_grant)
         self.grants: Counter[str] = Counter()
         self.accepted: list[str] = []
         self.count = 0
@@ -104,156 +107,156 @@ class ClusterLife(RuleBasedStateMachine):
         self.submit(first)
         self.submit(second)
 
-    def note(self, event: Any) -> None:
+    def count_grant(self, event: Any) -> None:
         if event.run and event.data["to"] == str(RunStatus.GRANTED):
             self.grants[event.run] += 1
 
-    def a_task(self, choice: int) -> str | None:
-        tasks = sorted(self.world.state.tasks)
+    def pick_task(self, choice: int) -> str | None:
+        tasks = sorted(self.driver.state.tasks)
         return tasks[choice % len(tasks)] if tasks else None
 
     @rule(document=documents)
     def submit(self, document: Any) -> None:
         self.count += 1
         task = f"t{self.count}"
-        if self.world.submit(task, document)["ok"]:
+        if self.driver.submit(task, document)["ok"]:
             self.accepted.append(task)
 
     @rule(seconds=st.sampled_from([0.5, 1.0, 3.0, 9.0]))
     def time_passes(self, seconds: float) -> None:
-        self.world.pass_time(seconds)
+        self.driver.pass_time(seconds)
 
     @rule()
     def the_leader_plans(self) -> None:
-        self.world.plan()
+        self.driver.plan()
 
     @rule(name=names)
     def is_cut_off(self, name: str) -> None:
-        self.world.nodes[name].up = False
+        self.driver.nodes[name].up = False
 
     @rule(name=names)
     def fails(self, name: str) -> None:
-        if name in self.world.state.nodes and self.world.state.nodes[name].status is not NodeStatus.FAILED:
-            self.world.fail(name)
+        if name in self.driver.state.nodes and self.driver.state.nodes[name].status is not NodeStatus.FAILED:
+            self.driver.fail(name)
 
     @rule(name=names)
     def comes_back(self, name: str) -> None:
-        self.world.nodes[name].up = True
-        record = self.world.state.nodes.get(name)
+        self.driver.nodes[name].up = True
+        record = self.driver.state.nodes.get(name)
         if record and record.status is NodeStatus.FAILED:
-            self.world.back(name)
+            self.driver.back(name)
 
     @rule(name=names)
     def restarts(self, name: str) -> None:
-        if name in self.world.state.nodes:
-            self.world.restart(name)
+        if name in self.driver.state.nodes:
+            self.driver.restart(name)
 
     @rule(name=names, drained=st.booleans())
     def is_drained(self, name: str, drained: bool) -> None:
-        self.world.do(c.DrainNode(name, drained))
+        self.driver.do(c.DrainNode(name, drained))
 
     @rule(name=names, reasons=st.sampled_from([[], ["late"]]))
-    def is_unwell(self, name: str, reasons: list[str]) -> None:
-        self.world.do(c.NodeDegraded(self.world.term, name, self.world.nodes[name].incarnation, reasons))
+    def is_degraded(self, name: str, reasons: list[str]) -> None:
+        self.driver.do(c.NodeDegraded(self.driver.term, name, self.driver.nodes[name].incarnation, reasons))
 
     @rule(name=names)
     def is_removed(self, name: str) -> None:
-        if self.world.do(c.RemoveNode(name))["ok"]:
-            self.world.nodes[name].up = False
+        if self.driver.do(c.RemoveNode(name))["ok"]:
+            self.driver.nodes[name].up = False
 
     @rule(name=names)
     def joins_again(self, name: str) -> None:
-        if name not in self.world.state.nodes:
-            self.world.restart(name)
+        if name not in self.driver.state.nodes:
+            self.driver.restart(name)
 
     @rule(name=names, stuck=st.booleans(), step_number=st.integers(0, 3), touched=st.integers(0, 2))
     def behaves(self, name: str, stuck: bool, step_number: int, touched: int) -> None:
-        node = self.world.nodes[name]
+        node = self.driver.nodes[name]
         node.stuck = stuck
         node.fails = {step_number}
         node.touched = touched
 
     @rule(name=names, asks=st.booleans())
     def is_silent(self, name: str, asks: bool) -> None:
-        self.world.nodes[name].asks = asks
+        self.driver.nodes[name].asks = asks
 
     @rule(choice=st.integers(0, 9), what=st.sampled_from([c.CancelTask, c.PauseTask, c.ResumeTask]))
     def a_user_changes_a_task(self, choice: int, what: Any) -> None:
-        task = self.a_task(choice)
+        task = self.pick_task(choice)
         if task:
-            self.world.do(what(task))
+            self.driver.do(what(task))
 
     @rule(halt=st.sampled_from(["h1", "h2"]))
     def halts(self, halt: str) -> None:
-        self.world.do(c.Halt(f"{halt}-{self.count}", "trouble", "n1"))
+        self.driver.do(c.Halt(f"{halt}-{self.count}", "trouble", "n1"))
 
-    @precondition(lambda self: self.world.state.halts)
+    @precondition(lambda self: self.driver.state.halts)
     @rule()
     def resumes(self) -> None:
-        self.world.do(c.Resume(sorted(self.world.state.halts)))
+        self.driver.do(c.Resume(sorted(self.driver.state.halts)))
 
     @rule(skew=st.sampled_from([-5000, 0, 20_000]))
     def a_new_leader(self, skew: int) -> None:
-        world = self.world
-        world.now_ms += skew
-        world.term += 1
-        world.must(c.LeaderStarted(world.term, f"n{world.term % 4 + 1}"))
+        driver = self.driver
+        driver.now_ms += skew
+        driver.term += 1
+        driver.must(c.LeaderStarted(driver.term, f"n{driver.term % 4 + 1}"))
 
     @rule(choice=st.integers(0, 99), name=names, status=st.sampled_from(["succeeded", "interrupted", "failed"]))
     def a_stray_report(self, choice: int, name: str, status: str) -> None:
-        runs = sorted(self.world.state.runs)
+        runs = sorted(self.driver.state.runs)
         if runs:
             run = str(runs[choice % len(runs)])
-            self.world.do(c.RunFinished(run, name, self.world.nodes[name].incarnation, status))
+            self.driver.do(c.RunFinished(run, name, self.driver.nodes[name].incarnation, status))
 
     @rule(choice=st.integers(0, 99), name=names)
     def a_stray_request(self, choice: int, name: str) -> None:
-        runs = sorted(self.world.state.runs)
+        runs = sorted(self.driver.state.runs)
         if runs:
             run = str(runs[choice % len(runs)])
-            incarnation = self.world.nodes[name].incarnation
-            self.world.do(c.StartRun(run, name, incarnation, f"dir-{name}", ["proxy:web"]))
+            incarnation = self.driver.nodes[name].incarnation
+            self.driver.do(c.StartRun(run, name, incarnation, f"dir-{name}", ["proxy:web"]))
 
     @rule()
     def a_snapshot_is_taken_and_restored(self) -> None:
-        other = ReplicatedState()
-        other.restore(self.world.machine.snapshot())
-        assert other.state == self.world.state
-        assert other.state_hash() == self.world.machine.state_hash()
+        replica = ReplicatedState()
+        replica.restore(self.driver.machine.snapshot())
+        assert replica.state == self.driver.state
+        assert replica.state_hash() == self.driver.machine.state_hash()
 
     def teardown(self) -> None:
-        """The trouble ends: every accepted task must end, and the same log gives the same state elsewhere."""
-        world = self.world
+        """End all disruptions, and check that every task ends and that replaying the log gives the same state."""
+        driver = self.driver
         for name in NODES:
-            world.nodes[name].asks = True
-            world.nodes[name].stuck = False
-            world.restart(name)
-            world.do(c.DrainNode(name, False))
-        world.do(c.Resume(sorted(world.state.halts)))
+            driver.nodes[name].asks = True
+            driver.nodes[name].stuck = False
+            driver.restart(name)
+            driver.do(c.DrainNode(name, False))
+        driver.do(c.Resume(sorted(driver.state.halts)))
         waited = 0
-        while world.state.tasks:
-            world.pass_time(5, tick=1.0)
+        while driver.state.tasks:
+            driver.pass_time(5, tick=1.0)
             waited += 5
-            assert waited < 200, f"never ends: {world.state.tasks} {world.state.runs}"
-        assert not world.state.runs
+            assert waited < 200, f"never ends: {driver.state.tasks} {driver.state.runs}"
+        assert not driver.state.runs
         for task in self.accepted:
-            assert TaskStatus(world.result(task).status) in FINAL_TASK_STATUSES
+            assert TaskStatus(driver.result(task).status) in FINAL_TASK_STATUSES
         assert all(count == 1 for count in self.grants.values()), self.grants
-        assert sum(world.state.outcome_counts.values()) == len(self.accepted)
-        other = ReplicatedState()
-        for entry in world.log:
-            other.apply(entry)
-        assert other.state_hash() == world.machine.state_hash()
+        assert sum(driver.state.outcome_counts.values()) == len(self.accepted)
+        replica = ReplicatedState()
+        for entry in driver.log:
+            replica.apply(entry)
+        assert replica.state_hash() == driver.machine.state_hash()
 
 
-ClusterLife.TestCase.settings = settings(
+ClusterHistory.TestCase.settings = settings(
     max_examples=40, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )
-TestClusterLife = pytest.mark.timeout(300)(ClusterLife.TestCase)
+TestClusterHistory = pytest.mark.timeout(300)(ClusterHistory.TestCase)
 
 
-def a_document(rng: random.Random) -> Any:
-    """A random orchestration that is mostly acceptable."""
+def random_orchestration(rng: random.Random) -> Any:
+    """Return a random orchestration, which the cluster usually accepts."""
     steps = [
         step(
             "s",
@@ -276,49 +279,49 @@ def a_document(rng: random.Random) -> Any:
     )
 
 
-def an_action(life: ClusterLife, rng: random.Random) -> None:
-    """One random thing that happens; most of the time nothing but time passes."""
+def apply_random_action(history: ClusterHistory, rng: random.Random) -> None:
+    """Apply one random action. The most likely action only lets time pass."""
     name = rng.choice(NODES)
     choice = rng.randint(0, 99)
     actions: list[tuple[int, Any]] = [
-        (40, lambda: life.time_passes(rng.choice([0.5, 1.0, 1.0, 3.0]))),
-        (12, lambda: life.submit(a_document(rng))),
-        (6, lambda: life.the_leader_plans()),
-        (4, lambda: life.is_cut_off(name)),
-        (5, lambda: life.fails(name)),
-        (9, lambda: life.comes_back(name)),
-        (4, lambda: life.restarts(name)),
-        (2, lambda: life.is_drained(name, True)),
-        (3, lambda: life.is_drained(name, False)),
-        (2, lambda: life.is_unwell(name, ["late"])),
-        (4, lambda: life.is_unwell(name, [])),
-        (1, lambda: life.is_removed(name)),
-        (3, lambda: life.joins_again(name)),
-        (2, lambda: life.behaves(name, rng.random() < 0.2, rng.randint(0, 5), rng.randint(0, 2))),
-        (2, lambda: life.is_silent(name, rng.random() < 0.7)),
-        (2, lambda: life.a_user_changes_a_task(choice, c.CancelTask)),
-        (4, lambda: life.a_user_changes_a_task(choice, c.PauseTask)),
-        (5, lambda: life.a_user_changes_a_task(choice, c.ResumeTask)),
-        (1, lambda: life.halts(rng.choice(["h1", "h2"]))),
-        (4, lambda: life.world.state.halts and life.resumes()),
-        (2, lambda: life.a_new_leader(rng.choice([-5000, 0, 0, 20_000]))),
-        (3, lambda: life.a_stray_report(choice, name, rng.choice(["succeeded", "interrupted", "failed"]))),
-        (5, lambda: life.a_stray_request(choice, name)),
-        (1, lambda: life.a_snapshot_is_taken_and_restored()),
+        (40, lambda: history.time_passes(rng.choice([0.5, 1.0, 1.0, 3.0]))),
+        (12, lambda: history.submit(random_orchestration(rng))),
+        (6, lambda: history.the_leader_plans()),
+        (4, lambda: history.is_cut_off(name)),
+        (5, lambda: history.fails(name)),
+        (9, lambda: history.comes_back(name)),
+        (4, lambda: history.restarts(name)),
+        (2, lambda: history.is_drained(name, True)),
+        (3, lambda: history.is_drained(name, False)),
+        (2, lambda: history.is_degraded(name, ["late"])),
+        (4, lambda: history.is_degraded(name, [])),
+        (1, lambda: history.is_removed(name)),
+        (3, lambda: history.joins_again(name)),
+        (2, lambda: history.behaves(name, rng.random() < 0.2, rng.randint(0, 5), rng.randint(0, 2))),
+        (2, lambda: history.is_silent(name, rng.random() < 0.7)),
+        (2, lambda: history.a_user_changes_a_task(choice, c.CancelTask)),
+        (4, lambda: history.a_user_changes_a_task(choice, c.PauseTask)),
+        (5, lambda: history.a_user_changes_a_task(choice, c.ResumeTask)),
+        (1, lambda: history.halts(rng.choice(["h1", "h2"]))),
+        (4, lambda: history.driver.state.halts and history.resumes()),
+        (2, lambda: history.a_new_leader(rng.choice([-5000, 0, 0, 20_000]))),
+        (3, lambda: history.a_stray_report(choice, name, rng.choice(["succeeded", "interrupted", "failed"]))),
+        (5, lambda: history.a_stray_request(choice, name)),
+        (1, lambda: history.a_snapshot_is_taken_and_restored()),
     ]
     weights = [weight for weight, _ in actions]
     rng.choices(actions, weights)[0][1]()
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_a_random_life_ends_well(seed: int) -> None:
+def test_a_random_history_keeps_the_invariants_and_finishes_all_tasks(seed: int) -> None:
     rng = random.Random(seed)
-    life = ClusterLife()
-    life.submit(a_document(rng))
+    history = ClusterHistory()
+    history.submit(random_orchestration(rng))
     for _ in range(80):
-        an_action(life, rng)
-    life.teardown()
-    assert life.accepted
+        apply_random_action(history, rng)
+    history.teardown()
+    assert history.accepted
 
 
 # ---- no command makes apply raise
@@ -334,7 +337,7 @@ _GARBAGE = st.one_of(
     st.dictionaries(st.one_of(st.text(max_size=3), st.integers(0, 3)), st.integers(0, 3), max_size=2),
 )
 _RUNS = st.builds(
-    lambda task, place, node, attempt: f"{task}/1/{place}/{node}/{attempt}",
+    lambda task, index, node, attempt: f"{task}/1/{index}/{node}/{attempt}",
     st.sampled_from(["a", "b", "gone"]),
     st.integers(-1, 2),
     st.sampled_from(["n1", "n2", "*", "x"]),
@@ -411,14 +414,14 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
 
 
 @st.composite
-def encoded(draw: st.DrawFn) -> bytes:
-    """The bytes of a command, most of its fields plausible, some of them anything."""
+def encoded_commands(draw: st.DrawFn) -> bytes:
+    """Draw an encoded command whose fields are mostly plausible and occasionally arbitrary."""
     kind = draw(st.sampled_from(sorted(c.KINDS)))
     hints = typing.get_type_hints(c.KINDS[kind])
     fields: dict[str, Any] = {}
-    for item in msgspec.structs.fields(c.KINDS[kind]):
-        plausible = _BY_NAME[item.name] if item.name in _BY_NAME else _BY_TYPE[hints[item.name]]
-        fields[item.encode_name] = draw(_GARBAGE if draw(st.integers(0, 24)) == 0 else plausible)
+    for field in msgspec.structs.fields(c.KINDS[kind]):
+        plausible = _BY_NAME[field.name] if field.name in _BY_NAME else _BY_TYPE[hints[field.name]]
+        fields[field.encode_name] = draw(_GARBAGE if draw(st.integers(0, 24)) == 0 else plausible)
     callers = [
         to_plain(Caller("ci", "admin", "", "token:" + "0" * 16)),
         to_plain(Caller("root", "admin", "", "socket")),
@@ -432,22 +435,22 @@ def encoded(draw: st.DrawFn) -> bytes:
 
 
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
-@given(st.lists(encoded(), min_size=1, max_size=40))
-def test_apply_never_raises_and_never_breaks_a_rule(commands: list[bytes]) -> None:
-    world = StateMachineDriver(2)
-    world.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
-    world.accept("b", orchestration("peerToPeer", step("one", 5)))
-    world.accept("c", orchestration(explore=Exploration("web", (Candidate("web", "slow", "latency", {}),))))
-    world.pass_time(1)
-    machine = world.machine
-    for place, data in enumerate(commands):
-        entry = CommittedEntry(len(world.log) + 1 + place, world.term, "", START_MS + place * 100, data)
+@given(st.lists(encoded_commands(), min_size=1, max_size=40))
+def test_apply_never_raises_and_never_violates_an_invariant(commands: list[bytes]) -> None:
+    driver = StateMachineDriver(2)
+    driver.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
+    driver.accept("b", orchestration("peerToPeer", step("one", 5)))
+    driver.accept("c", orchestration(explore=Exploration("web", (Candidate("web", "slow", "latency", {}),))))
+    driver.pass_time(1)
+    machine = driver.machine
+    for index, data in enumerate(commands):
+        entry = CommittedEntry(len(driver.log) + 1 + index, driver.term, "", START_MS + index * 100, data)
         result = machine.apply(entry)
         assert isinstance(result["ok"], bool)
         assert result["ok"] or (result["code"] and result["error"])
         msgpack.packb(result)
         assert not machine.internal_errors, machine.internal_errors
         assert check(machine.state) == []
-    other = ReplicatedState()
-    other.restore(machine.snapshot())
-    assert other.state_hash() == machine.state_hash()
+    replica = ReplicatedState()
+    replica.restore(machine.snapshot())
+    assert replica.state_hash() == machine.state_hash()

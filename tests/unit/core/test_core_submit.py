@@ -1,4 +1,4 @@
-"""What is accepted as a task and planned of it, and what refuses it."""
+"""Tests of submitting tasks and planning their runs, and of their refusals."""
 
 from __future__ import annotations
 
@@ -22,56 +22,58 @@ from tests.support.core.state_machine_driver import START_MS, StateMachineDriver
 # ---- submit
 
 
-def test_a_submit_is_answered_with_the_task_that_has_the_id() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration())
-    assert world.submit("t", orchestration())["existing"]
-    assert_refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
-    world.finish("t")
-    again = world.submit("t", orchestration())
-    assert (again["ok"], again["status"], again["verdict"]) == (True, "completed", "observed")
-    assert_refused(world.submit("t", orchestration("sequential")), "conflict", "another orchestration")
-    assert len(world.state.finished_tasks) == 1
+def test_resubmitting_an_id_returns_the_existing_task() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration())
+    assert driver.submit("t", orchestration())["existing"]
+    assert_refused(driver.submit("t", orchestration("sequential")), "conflict", "another orchestration")
+    driver.finish("t")
+    repeated = driver.submit("t", orchestration())
+    assert (repeated["ok"], repeated["status"], repeated["verdict"]) == (True, "completed", "observed")
+    assert_refused(driver.submit("t", orchestration("sequential")), "conflict", "another orchestration")
+    assert len(driver.state.finished_tasks) == 1
 
 
-def test_an_orchestration_that_says_what_is_the_default_is_the_same_one() -> None:
-    world = StateMachineDriver(1)
-    world.accept("t", orchestration("parallel", step("a")))
-    assert world.submit("t", orchestration("parallel", step("a", delay_before_seconds=float("0"))))["existing"]
+def test_spelling_out_a_default_does_not_change_an_orchestration() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("a")))
+    assert driver.submit("t", orchestration("parallel", step("a", delay_before_seconds=float("0"))))["existing"]
 
 
-def test_no_node_of_another_environment_asks_a_probe() -> None:
-    world = StateMachineDriver(3)
+def test_probes_are_not_assigned_to_nodes_of_another_environment() -> None:
+    driver = StateMachineDriver(3)
     for name, environment in (("n1", "prod"), ("n2", "staging")):
-        world.must(world.registration(name, incarnation=2, environment=environment))
-    world.accept("t", orchestration(environment="staging", targets=TargetRule(names=("n3",))))
-    task = world.state.tasks["t"]
-    assert assigned_nodes(SourcePolicy.ONE, task, world.state.nodes) == ["n2"]
-    assert assigned_nodes(TargetRule(), task, world.state.nodes) == ["n2", "n3"]
+        driver.must(driver.registration(name, incarnation=2, environment=environment))
+    driver.accept("t", orchestration(environment="staging", targets=TargetRule(names=("n3",))))
+    task = driver.state.tasks["t"]
+    assert assigned_nodes(SourcePolicy.ONE, task, driver.state.nodes) == ["n2"]
+    assert assigned_nodes(TargetRule(), task, driver.state.nodes) == ["n2", "n3"]
 
 
-def test_a_node_of_an_environment_takes_only_what_is_meant_for_it() -> None:
-    world = StateMachineDriver(2)
-    world.must(world.registration("n2", incarnation=2, environment="prod"))
-    for meant, told in (("", "names no environment"), ("staging", "is for staging")):
-        answer = world.submit(f"t{meant}", orchestration(environment=meant))
-        assert_refused(answer, "refused", told)
-        assert "`environment: prod`" in answer["hint"]
-        schedule = Schedule("test", orchestration(environment=meant), ScheduleTiming(cron="* * * * *"), next_due_ms=1)
-        assert_refused(world.do(c.SaveSchedule(schedule)), "refused", told)
-    assert world.submit("prod", orchestration(environment="prod"))["ok"]
-    assert world.submit("elsewhere", orchestration(targets=TargetRule(names=("n1",))))["ok"]
+def test_a_node_with_an_environment_accepts_only_experiments_for_it() -> None:
+    driver = StateMachineDriver(2)
+    driver.must(driver.registration("n2", incarnation=2, environment="prod"))
+    for environment, error_text in (("", "names no environment"), ("staging", "is for staging")):
+        result = driver.submit(f"t{environment}", orchestration(environment=environment))
+        assert_refused(result, "refused", error_text)
+        assert "`environment: prod`" in result["hint"]
+        schedule = Schedule(
+            "test", orchestration(environment=environment), ScheduleTiming(cron="* * * * *"), next_due_ms=1
+        )
+        assert_refused(driver.do(c.SaveSchedule(schedule)), "refused", error_text)
+    assert driver.submit("prod", orchestration(environment="prod"))["ok"]
+    assert driver.submit("elsewhere", orchestration(targets=TargetRule(names=("n1",))))["ok"]
 
 
 def test_a_task_that_left_the_history_is_not_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_FINISHED_TASKS", 2)
-    world = StateMachineDriver(1)
+    driver = StateMachineDriver(1)
     for name in ("a", "b", "c"):
-        world.accept(name, orchestration())
-        world.finish(name)
-    assert list(world.state.finished_tasks) == ["b", "c"]
-    assert list(world.state.retired_task_hashes) == [hash_task_id("a")]
-    assert_refused(world.do(c.SubmitTask("a", orchestration())), "conflict", "no longer in the history")
+        driver.accept(name, orchestration())
+        driver.finish(name)
+    assert list(driver.state.finished_tasks) == ["b", "c"]
+    assert list(driver.state.retired_task_hashes) == [hash_task_id("a")]
+    assert_refused(driver.do(c.SubmitTask("a", orchestration())), "conflict", "no longer in the history")
 
 
 @pytest.mark.parametrize("task", ["", "a/b", "-x", "a" * (limits.MAX_TASK_ID_LENGTH + 1), "a b", "*"])
@@ -79,21 +81,21 @@ def test_the_id_of_a_task_is_checked(task: str) -> None:
     assert_refused(StateMachineDriver(1).submit(task, orchestration()), "usage", "task id")
 
 
-def test_an_orchestration_that_makes_no_sense_is_refused() -> None:
-    world = StateMachineDriver(1)
-    for place, document in enumerate(({}, {**to_plain(orchestration()), "mode": "upside-down"}), len(world.log) + 1):
+def test_a_malformed_orchestration_is_refused() -> None:
+    driver = StateMachineDriver(1)
+    for index, document in enumerate(({}, {**to_plain(orchestration()), "mode": "upside-down"}), len(driver.log) + 1):
         data = msgpack.packb([c.VERSION, "submitTask", {"id": "t", "orchestration": document}, None])
-        assert_refused(world.machine.apply(CommittedEntry(place, 1, "task:t", START_MS, data)), "usage")
-    assert not world.state.tasks
+        assert_refused(driver.machine.apply(CommittedEntry(index, 1, "task:t", START_MS, data)), "usage")
+    assert not driver.state.tasks
 
 
-def test_names_that_are_not_there_are_told() -> None:
-    world = StateMachineDriver(3)
-    world.fail("n2")
-    world.must(c.DrainNode("n3", True))
+def test_a_refusal_names_the_unavailable_nodes() -> None:
+    driver = StateMachineDriver(3)
+    driver.fail("n2")
+    driver.must(c.DrainNode("n3", True))
     rule = TargetRule(names=("n1", "n2", "n3", "ghost"))
     assert_refused(
-        world.submit("t", orchestration(targets=rule)),
+        driver.submit("t", orchestration(targets=rule)),
         "refused",
         "no such node: ghost",
         "n2 is failed",
@@ -101,95 +103,95 @@ def test_names_that_are_not_there_are_told() -> None:
     )
 
 
-def test_why_a_node_is_degraded_is_told() -> None:
-    world = StateMachineDriver(2)
-    world.must(c.NodeDegraded(world.term, "n2", 1, ["the disk is full"]))
-    answer = world.submit("t", orchestration(targets=TargetRule(names=("n1", "n2"))))
-    assert_refused(answer, "refused", "n2 is degraded (the disk is full)")
+def test_a_refusal_says_why_a_node_is_degraded() -> None:
+    driver = StateMachineDriver(2)
+    driver.must(c.NodeDegraded(driver.term, "n2", 1, ["the disk is full"]))
+    result = driver.submit("t", orchestration(targets=TargetRule(names=("n1", "n2"))))
+    assert_refused(result, "refused", "n2 is degraded (the disk is full)")
 
 
 def test_a_selector_that_matches_nothing_fails_or_ends_at_once() -> None:
-    world = StateMachineDriver(2)
+    driver = StateMachineDriver(2)
     rule = TargetRule(selector={"zone": "eu"})
-    assert_refused(world.submit("a", orchestration(targets=rule)), "refused", "no node matches", "zone=eu")
-    result = world.submit("b", orchestration(targets=rule, on_no_targets=OnNoTargets.SKIP))
+    assert_refused(driver.submit("a", orchestration(targets=rule)), "refused", "no node matches", "zone=eu")
+    result = driver.submit("b", orchestration(targets=rule, on_no_targets=OnNoTargets.SKIP))
     assert (result["ok"], result["status"]) == (True, "completed")
-    assert world.result("b").verdict == "inconclusive"
-    assert world.result("b").explanation.reasons == (NoNodeMatched(),)
+    assert driver.result("b").verdict == "inconclusive"
+    assert driver.result("b").explanation.reasons == (NoNodeMatched(),)
 
 
 def test_a_parallel_task_that_can_never_fit_is_refused_with_the_numbers() -> None:
-    world = StateMachineDriver(4)
+    driver = StateMachineDriver(4)
     tight = SafetyLimits(max_percent=50)
-    assert_refused(world.submit("t", orchestration(limits=tight)), "refused", "4 nodes", "allow 2", "50 of 4 active")
-    world.accept("u", orchestration(limits=tight, targets=TargetRule(count=2)))
-    world.accept("v", orchestration("sequential", limits=tight))
+    assert_refused(driver.submit("t", orchestration(limits=tight)), "refused", "4 nodes", "allow 2", "50 of 4 active")
+    driver.accept("u", orchestration(limits=tight, targets=TargetRule(count=2)))
+    driver.accept("v", orchestration("sequential", limits=tight))
 
 
 @pytest.mark.parametrize("nodes", range(1, 8))
-def test_the_template_to_begin_with_fits_any_number_of_nodes(nodes: int) -> None:
+def test_the_starter_template_is_accepted_by_any_number_of_nodes(nodes: int) -> None:
     (document,) = load_documents(template(), "template")
     StateMachineDriver(nodes).accept("t", parse_submission(document.data, "template"))
 
 
-def test_more_takers_than_nodes_are_refused() -> None:
+def test_a_peer_to_peer_count_above_the_number_of_nodes_is_refused() -> None:
     result = StateMachineDriver(2).submit("t", orchestration("peerToPeer", targets=TargetRule(count=3)))
     assert_refused(result, "refused", "each step needs 3 nodes, but only 2 match")
 
 
-def test_a_task_that_half_of_the_targets_can_do_is_refused_whole() -> None:
-    world = StateMachineDriver(1)
-    world.add_node("bare", ())
-    world.add_node("other", ("payments",))
-    world.must(c.RegisterNode(**{**new_node_fields(), "name": "old", "proxies": ["web"]}))
+def test_a_parallel_task_is_refused_if_any_target_cannot_run_it() -> None:
+    driver = StateMachineDriver(1)
+    driver.add_node("bare", ())
+    driver.add_node("other", ("payments",))
+    driver.must(c.RegisterNode(**{**new_node_fields(), "name": "old", "proxies": ["web"]}))
     result = assert_refused(
-        world.submit("t", orchestration()),
+        driver.submit("t", orchestration()),
         "refused",
         "bare: it has no proxy web",
         "old: it does not support latency",
         "other: it has no proxy web",
     )
     assert "n1" not in result["error"]
-    world.accept("u", orchestration("leaderAssigned"))
-    assert world.state.tasks["u"].targets == ("n1",)
+    driver.accept("u", orchestration("leaderAssigned"))
+    assert driver.state.tasks["u"].targets == ("n1",)
     everywhere = step("all", faults=(ResolvedFault("latency", {"latencyMs": 5.0}),))
     assert_refused(
-        world.submit("v", orchestration("parallel", everywhere)), "refused", "bare: it has no proxy, and latency"
+        driver.submit("v", orchestration("parallel", everywhere)), "refused", "bare: it has no proxy, and latency"
     )
 
 
 def test_an_assigned_step_needs_one_node_that_can_do_it() -> None:
-    world = StateMachineDriver(2)
+    driver = StateMachineDriver(2)
     named = step("pay", faults=(ResolvedFault("latency", {"proxy": ["payments"]}),))
-    assert_refused(world.submit("t", orchestration("leaderAssigned", step("one"), named)), "refused", "step 'pay'")
+    assert_refused(driver.submit("t", orchestration("leaderAssigned", step("one"), named)), "refused", "step 'pay'")
 
 
 def test_nothing_is_accepted_while_the_cluster_is_halted() -> None:
-    world = StateMachineDriver(1)
-    world.must(c.Halt("h", "smoke", "n1"))
-    assert_refused(world.submit("t", orchestration()), "halted", "smoke")
+    driver = StateMachineDriver(1)
+    driver.must(c.Halt("h", "smoke", "n1"))
+    assert_refused(driver.submit("t", orchestration()), "halted", "smoke")
 
 
-def test_there_are_at_most_so_many_unfinished_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_unfinished_tasks_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_UNFINISHED_TASKS", 2)
-    world = StateMachineDriver(1)
-    world.accept("a", orchestration())
-    world.accept("b", orchestration())
-    assert_refused(world.submit("c", orchestration()), "refused", "2 unfinished tasks")
+    driver = StateMachineDriver(1)
+    driver.accept("a", orchestration())
+    driver.accept("b", orchestration())
+    assert_refused(driver.submit("c", orchestration()), "refused", "2 unfinished tasks")
 
 
 def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
-    world = StateMachineDriver(3)
-    wide = [step(f"s{place}", faults=(ResolvedFault("latency", {"x": "y" * 1000}),)) for place in range(150)]
+    driver = StateMachineDriver(3)
+    wide = [step(f"s{index}", faults=(ResolvedFault("latency", {"x": "y" * 1000}),)) for index in range(150)]
     accepted = 0
-    for place in range(60):
-        result = world.submit(f"t{place}", orchestration("sequential", *wide, targets=TargetRule(names=("n1",))))
+    for index in range(60):
+        result = driver.submit(f"t{index}", orchestration("sequential", *wide, targets=TargetRule(names=("n1",))))
         if not result["ok"]:
             assert_refused(result, "refused", "bytes of the replicated state")
             break
         accepted += 1
     assert 0 < accepted < 60
-    assert len(world.machine.snapshot()) < limits.MAX_SNAPSHOT_BYTES
+    assert len(driver.machine.snapshot()) < limits.MAX_SNAPSHOT_BYTES
 
 
 # ---- plan and skip
@@ -214,26 +216,26 @@ def test_a_submit_that_the_snapshot_could_not_hold_is_refused() -> None:
     ],
 )
 def test_only_the_next_attempt_of_a_target_is_planned(runs: list[tuple[str, float]]) -> None:
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration())
-    assert_refused(world.do(c.PlanRuns(1, "t", runs)), "refused")
-    assert not world.state.runs
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration())
+    assert_refused(driver.do(c.PlanRuns(1, "t", runs)), "refused")
+    assert not driver.state.runs
 
 
 def test_an_assigned_step_has_one_open_run() -> None:
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration("leaderAssigned"))
-    world.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0)]))
-    assert_refused(world.do(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)])), "refused", "has not ended")
-    world.must(c.SkipRun(1, "t/1/0/n1/1", "x"))
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("leaderAssigned"))
+    driver.must(c.PlanRuns(1, "t", [("t/1/0/n1/1", 1.0)]))
+    assert_refused(driver.do(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)])), "refused", "has not ended")
+    driver.must(c.SkipRun(1, "t/1/0/n1/1", "x"))
     assert_refused(
-        world.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt must have the number 2"
+        driver.do(c.PlanRuns(1, "t", [("t/1/0/n2/1", 1.0)])), "refused", "next attempt must have the number 2"
     )
-    world.must(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)]))
+    driver.must(c.PlanRuns(1, "t", [("t/1/0/n2/2", 1.0)]))
 
 
 def test_only_a_planned_run_is_skipped() -> None:
-    world = StateMachineDriver(1)
-    run = active_run(world)
-    assert_refused(world.do(c.SkipRun(1, run, "x")), "refused", "active")
-    assert_refused(world.do(c.SkipRun(1, "t/1/0/n1/9", "x")), "not-found")
+    driver = StateMachineDriver(1)
+    run = active_run(driver)
+    assert_refused(driver.do(c.SkipRun(1, run, "x")), "refused", "active")
+    assert_refused(driver.do(c.SkipRun(1, "t/1/0/n1/9", "x")), "not-found")

@@ -1,4 +1,4 @@
-"""What a fault fell short of."""
+"""Tests of the shortfall between the amount that a fault requested and the amount that it reached."""
 
 from __future__ import annotations
 
@@ -23,5 +23,5 @@ from raftchaos.model.reasons.execution import AmountNotReached
         ("latency", {}, None),
     ],
 )
-def test_what_a_fault_fell_short_of(fault: str, effect: dict[str, int], expected: AmountNotReached | None) -> None:
+def test_shortfall_of_a_fault(fault: str, effect: dict[str, int], expected: AmountNotReached | None) -> None:
     assert shortfall(fault, effect) == expected

@@ -1,4 +1,4 @@
-"""How far a task is, for progress bars: grows with time and with runs, and ends at 1."""
+"""Tests of a task's progress estimate, which grows with time and with runs and ends at 1."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def run(step: int, node: str, status: RunStatus, *, attempt: int = 1, active_ms:
     return Run(key, status, node, active_ms=active_ms, ended_ms=ended, duration_seconds=seconds)
 
 
-def test_nothing_planned_is_nothing_behind() -> None:
+def test_progress_is_zero_before_any_run_is_planned() -> None:
     assert completed_fraction(task(), [], 0) == 0.0
     assert current_step(replace(task(), status=TaskStatus.PENDING), []) == 0
 
@@ -43,21 +43,21 @@ def test_longer_steps_weigh_more() -> None:
     assert current_step(task(), runs) == 2
 
 
-def test_a_new_attempt_goes_on_where_a_pause_cut() -> None:
+def test_a_new_attempt_continues_the_progress_of_a_paused_run() -> None:
     paused = replace(run(0, "a", RunStatus.INTERRUPTED, active_ms=1000), reason="paused", ended_ms=5000)
-    again = run(0, "a", RunStatus.ACTIVE, attempt=2, active_ms=20_000, seconds=6.0)
-    only_one = replace(task(seconds=(10.0,)), targets=("a",))
-    assert completed_fraction(only_one, [paused], 60_000) == pytest.approx(0.4)
-    assert completed_fraction(only_one, [paused, again], 23_000) == pytest.approx(0.7)
+    resumed = run(0, "a", RunStatus.ACTIVE, attempt=2, active_ms=20_000, seconds=6.0)
+    single_run_task = replace(task(seconds=(10.0,)), targets=("a",))
+    assert completed_fraction(single_run_task, [paused], 60_000) == pytest.approx(0.4)
+    assert completed_fraction(single_run_task, [paused, resumed], 23_000) == pytest.approx(0.7)
 
 
 @pytest.mark.parametrize("mode", list(CoordinationMode))
 def test_every_mode_ends_at_1(mode: CoordinationMode) -> None:
-    whole = task(mode)
+    finished_task = task(mode)
     nodes = NODES if mode in (CoordinationMode.PARALLEL, CoordinationMode.SEQUENTIAL) else NODES[:1]
     runs = [run(step, node, RunStatus.SUCCEEDED) for step in (0, 1) for node in nodes]
-    assert completed_fraction(whole, runs, 0) == 1.0
+    assert completed_fraction(finished_task, runs, 0) == 1.0
 
 
-def test_no_targets_is_no_work() -> None:
+def test_a_task_without_targets_is_complete() -> None:
     assert completed_fraction(replace(task(), targets=()), [], 0) == 1.0

@@ -1,4 +1,4 @@
-"""Small files that are replaced as a whole."""
+"""Tests of writing small files atomically."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from raftchaos.files import write_atomically
 @pytest.mark.parametrize("link", [False, True])
 def test_a_secret_does_not_go_into_a_file_that_was_there_before(tmp_path: Path, link: bool) -> None:
     elsewhere = tmp_path / "elsewhere"
-    waiting = tmp_path / "peer.pem.new"
+    temporary_path = tmp_path / "peer.pem.new"
     elsewhere.write_bytes(b"")
     elsewhere.chmod(0o666)
     if link:
-        waiting.symlink_to(elsewhere)
+        temporary_path.symlink_to(elsewhere)
     else:
-        waiting.hardlink_to(elsewhere)
+        temporary_path.hardlink_to(elsewhere)
     write_atomically(tmp_path / "peer.pem", b"secret")
     assert (tmp_path / "peer.pem").read_bytes() == b"secret"
     assert (tmp_path / "peer.pem").stat().st_mode & 0o777 == 0o600
     assert elsewhere.read_bytes() == b""
-    assert not waiting.exists()
+    assert not temporary_path.exists()

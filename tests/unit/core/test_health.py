@@ -1,4 +1,4 @@
-"""The health of a target: sums that come out exactly."""
+"""Tests of the health score of a target and of its factors."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftchaos.core.stats.health import COMPONENT_SCALES, compute_health
 
-WELL = {
+HEALTHY = {
     "availability": 1.0,
     "errors": 0.0,
     "latency": 1.0,
@@ -25,66 +25,66 @@ def test_the_weights_are_percentages() -> None:
     assert sum(scale.weight for scale in COMPONENT_SCALES.values()) == 100
 
 
-def test_a_target_that_is_well_has_a_hundred_and_nothing_that_takes_from_it() -> None:
-    found = compute_health("proxy:cart", WELL)
-    assert found is not None
-    assert (found.score, found.unknown) == (100.0, ())
-    assert all(factor.impact == 0 for factor in found.factors)
+def test_a_healthy_target_scores_100_without_deductions() -> None:
+    health = compute_health("proxy:cart", HEALTHY)
+    assert health is not None
+    assert (health.score, health.unknown) == (100.0, ())
+    assert all(factor.impact == 0 for factor in health.factors)
 
 
 def test_each_component_takes_its_weight_when_it_is_at_its_worst() -> None:
     for name, scale in COMPONENT_SCALES.items():
-        found = compute_health("node-1", {**WELL, name: scale.bad})
-        assert found is not None
-        assert found.score == 100 - scale.weight
-        assert (found.factors[0].component, found.factors[0].impact) == (name, -scale.weight)
+        health = compute_health("node-1", {**HEALTHY, name: scale.bad})
+        assert health is not None
+        assert health.score == 100 - scale.weight
+        assert (health.factors[0].component, health.factors[0].impact) == (name, -scale.weight)
 
 
-def test_a_service_that_answers_nobody_or_with_errors_only_is_worth_nothing() -> None:
+def test_a_service_without_any_successful_response_scores_0() -> None:
     for name in ("availability", "errors"):
-        found = compute_health("x", {**WELL, name: COMPONENT_SCALES[name].fatal})
-        assert found is not None
-        assert (found.score, found.factors[0].impact) == (0.0, -100.0)
+        health = compute_health("x", {**HEALTHY, name: COMPONENT_SCALES[name].fatal})
+        assert health is not None
+        assert (health.score, health.factors[0].impact) == (0.0, -100.0)
 
 
 @given(st.dictionaries(st.sampled_from(sorted(COMPONENT_SCALES)), st.floats(min_value=0, max_value=100)))
-def test_a_service_that_answers_hardly_anybody_is_near_0_whatever_else_is_known(others: dict[str, float]) -> None:
+def test_a_service_with_hardly_any_successful_response_scores_near_0(others: dict[str, float]) -> None:
     for name, value in (("availability", 0.02), ("errors", 0.98)):
-        found = compute_health("x", {**others, name: value})
-        assert found is not None
-        assert found.score is not None
-        assert found.score < 3
+        health = compute_health("x", {**others, name: value})
+        assert health is not None
+        assert health.score is not None
+        assert health.score < 3
 
 
 def test_half_of_the_error_budget_costs_half_of_its_weight() -> None:
     scale = COMPONENT_SCALES["errors"]
-    found = compute_health("x", {**WELL, "errors": (scale.good + scale.bad) / 2})
-    assert found is not None
-    assert found.score == 87.5
+    health = compute_health("x", {**HEALTHY, "errors": (scale.good + scale.bad) / 2})
+    assert health is not None
+    assert health.score == 87.5
 
 
-def test_what_nobody_can_tell_is_left_out_and_the_others_weigh_more() -> None:
-    found = compute_health("x", {"errors": 0.1, "saturation": 0.2, "anomalies": math.nan})
-    assert found is not None
-    assert found.score == pytest.approx(100 - 25 / 35 * 100, abs=0.01)
-    assert found.unknown == ("availability", "latency", "waiting", "anomalies", "revert")
-    assert sum(factor.weight for factor in found.factors) == pytest.approx(1)
+def test_unknown_components_are_omitted_and_the_others_weigh_more() -> None:
+    health = compute_health("x", {"errors": 0.1, "saturation": 0.2, "anomalies": math.nan})
+    assert health is not None
+    assert health.score == pytest.approx(100 - 25 / 35 * 100, abs=0.01)
+    assert health.unknown == ("availability", "latency", "waiting", "anomalies", "revert")
+    assert sum(factor.weight for factor in health.factors) == pytest.approx(1)
     assert compute_health("x", {}) is None
     assert compute_health("x", {"errors": math.nan}) is None
 
 
-def test_a_machine_on_which_nobody_was_served_has_no_score_however_empty_it_is() -> None:
-    found = compute_health("x", {"saturation": 0.2, "anomalies": 0.0})
-    assert found is not None
-    assert found.score is None
-    assert [factor.points for factor in found.factors] == [100.0, 100.0]
+def test_a_machine_without_traffic_has_no_score() -> None:
+    health = compute_health("x", {"saturation": 0.2, "anomalies": 0.0})
+    assert health is not None
+    assert health.score is None
+    assert [factor.points for factor in health.factors] == [100.0, 100.0]
 
 
 @given(st.dictionaries(st.sampled_from(sorted(COMPONENT_SCALES)), st.floats(min_value=-10, max_value=1e9), min_size=1))
 def test_the_factors_add_up_to_the_score_exactly(measured: dict[str, float]) -> None:
-    found = compute_health("x", {"errors": 0.0, **measured})
-    assert found is not None
-    assert found.score is not None
-    assert round(100 * found.score) == 10_000 + sum(round(100 * factor.impact) for factor in found.factors)
-    assert 0 <= found.score <= 100
-    assert [factor.impact for factor in found.factors] == sorted(factor.impact for factor in found.factors)
+    health = compute_health("x", {"errors": 0.0, **measured})
+    assert health is not None
+    assert health.score is not None
+    assert round(100 * health.score) == 10_000 + sum(round(100 * factor.impact) for factor in health.factors)
+    assert 0 <= health.score <= 100
+    assert [factor.impact for factor in health.factors] == sorted(factor.impact for factor in health.factors)

@@ -1,4 +1,4 @@
-"""The leases as the leader sees them: whom it answers, whom it lets fail, and when a failed node comes back."""
+"""Tests of the leader's side of leases: answering pings, failing nodes and reactivating them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.runs import Run, RunId, RunStatus
 
 TERM = 4
-FIRST = RunId("task", 1, 0, "n1", 1)
+RUN_ID = RunId("task", 1, 0, "n1", 1)
 
 
 def cluster(*nodes: Node, runs: tuple[Run, ...] = ()) -> ClusterState:
@@ -26,12 +26,12 @@ def node(name: str = "n1", **changes: Any) -> Node:
     return replace(Node(name, 3, f"dir-{name}", "", ""), **changes)
 
 
-def failed(index: int) -> ClusterState:
+def state_with_failed_node(index: int) -> ClusterState:
     return cluster(node(status=NodeStatus.FAILED, failed_index=index))
 
 
 class Leader:
-    """A leader's leases with the state that it has applied."""
+    """A leader's leases together with the state that it has applied."""
 
     def __init__(self, *nodes: Node, elected_at: float = 100.0) -> None:
         self.leases = LeaderLeases(TERM, elected_at)
@@ -41,8 +41,8 @@ class Leader:
 
     def ping(self, now: float, **changes: Any) -> PingVerdict:
         self.seq += 1
-        told = replace(Ping("n1", 3, "dir-n1", self.seq, applied_index=0, newest_pong=self.seq - 1), **changes)
-        return self.leases.on_ping(now, told, self.state.nodes.get(told.name))
+        ping = replace(Ping("n1", 3, "dir-n1", self.seq, applied_index=0, newest_pong=self.seq - 1), **changes)
+        return self.leases.on_ping(now, ping, self.state.nodes.get(ping.name))
 
     def round(self) -> list[int]:
         pings = self.leases.take_waiting()
@@ -77,8 +77,8 @@ def test_one_round_answers_the_newest_ping_of_each_node() -> None:
         ({"directory": "another"}, PingVerdict.FOREIGN),
     ],
 )
-def test_pings_count_only_for_what_is_registered(changes: dict[str, Any], verdict: PingVerdict) -> None:
-    """Schedule ping_inc: a node that lost its data directory must not keep its old self alive."""
+def test_only_pings_of_the_registered_incarnation_count(changes: dict[str, Any], verdict: PingVerdict) -> None:
+    """Schedule ping_inc: a node that lost its data directory must not renew its old incarnation's lease."""
     leader = Leader()
     for half_seconds in range(12):
         assert leader.ping(100.0 + half_seconds / 2, **changes) is verdict
@@ -87,7 +87,7 @@ def test_pings_count_only_for_what_is_registered(changes: dict[str, Any], verdic
 
 
 def test_a_node_fails_only_after_its_lease_and_its_time_to_revert() -> None:
-    """Schedule margin: counted from the last ping that could be answered, with the drift of both clocks."""
+    """Schedule margin: the timeout starts at the last answerable ping, and allows for the drift of both clocks."""
     leader = Leader()
     leader.ping(103.0)
     assert leader.due(102.999 + limits.NODE_FAILURE_TIMEOUT) == []
@@ -119,14 +119,14 @@ def test_a_name_that_another_directory_has_taken_starts_anew() -> None:
     assert leader.ping(105.4, directory="another") is PingVerdict.WAITING
 
 
-def test_once_named_as_failed_a_node_is_not_answered_before_it_knows() -> None:
-    """Schedule fence: its NodeFailed is in the log but not committed while the node answers again."""
+def test_a_failed_node_gets_no_pong_until_it_has_applied_its_failure() -> None:
+    """Schedule fence: the node pings again while its `NodeFailed` is in the log but not yet committed."""
     leader = Leader()
     assert leader.due(105.2) == [NodeFailed(TERM, "n1", 3)]
     assert leader.ping(105.3) is PingVerdict.FENCED
     assert leader.round() == []
     assert leader.due(105.4) == [NodeFailed(TERM, "n1", 3)]  # until it is applied
-    leader.state = failed(index=7)
+    leader.state = state_with_failed_node(index=7)
     assert leader.ping(106.0, applied_index=6) is PingVerdict.FAILED
     assert leader.due(106.1) == []
     assert leader.ping(106.5, applied_index=7) is PingVerdict.FAILED
@@ -144,7 +144,7 @@ def test_a_round_that_is_under_way_does_not_answer_a_node_that_failed_meanwhile(
     pings = leader.leases.take_waiting()
     assert leader.due(105.3) == [NodeFailed(TERM, "n1", 3)]
     assert leader.leases.filter_answerable(pings, leader.state) == []
-    leader.state = failed(index=7)
+    leader.state = state_with_failed_node(index=7)
     assert leader.leases.filter_answerable(pings, leader.state) == []
 
 
@@ -158,9 +158,9 @@ def test_a_round_does_not_answer_an_incarnation_that_was_replaced() -> None:
     assert leader.leases.filter_answerable(pings, cluster()) == []
 
 
-def test_a_new_leader_makes_a_failed_node_active_once_it_knows() -> None:
+def test_a_new_leader_reactivates_a_node_that_has_applied_its_failure() -> None:
     leader = Leader()
-    leader.state = failed(index=7)
+    leader.state = state_with_failed_node(index=7)
     assert leader.due(120.0) == []
     assert leader.ping(120.1, applied_index=9) is PingVerdict.FAILED
     assert leader.due(120.2) == [NodeActive(TERM, "n1", 3)]
@@ -169,7 +169,7 @@ def test_a_new_leader_makes_a_failed_node_active_once_it_knows() -> None:
 
 
 def test_a_node_that_takes_no_newer_pong_is_left_to_fail() -> None:
-    """Schedule overdue: pings arrive, pongs do not (a one-way loss): its lease has ended, the cluster must go on."""
+    """Schedule overdue: pings arrive but pongs are lost, so the lease expires and the cluster must move on."""
     leader = Leader()
     now = 100.0
     while now < 106.0:
@@ -189,10 +189,10 @@ def test_a_node_that_takes_pongs_is_never_stalled() -> None:
 
 
 @pytest.mark.parametrize("status", [RunStatus.GRANTED, RunStatus.ACTIVE])
-def test_a_run_that_stands_long_past_its_duration_stops_its_node(status: RunStatus) -> None:
-    """Schedule hung: the agent hangs after the grant while main goes on pinging."""
+def test_a_run_that_overruns_its_duration_stalls_its_node(status: RunStatus) -> None:
+    """Schedule hung: the agent hangs after the grant while the main process keeps pinging."""
     leader = Leader(node("n1"), node("n2"))
-    run = Run(FIRST, status, "n1", incarnation=3, duration_seconds=30)
+    run = Run(RUN_ID, status, "n1", incarnation=3, duration_seconds=30)
     leader.state = cluster(node("n1"), node("n2"), runs=(run,))
     leader.leases.observe(100.0, leader.state)
     now = 100.0
@@ -209,7 +209,7 @@ def test_a_run_that_stands_long_past_its_duration_stops_its_node(status: RunStat
 
 def test_a_node_that_does_not_end_a_cancelled_run_is_left_to_fail_long_before_the_run_would_have_ended() -> None:
     leader = Leader()
-    run = Run(FIRST, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=24 * 3600)
+    run = Run(RUN_ID, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=24 * 3600)
     leader.state = cluster(node(), runs=(run,))
     leader.leases.observe(100.0, leader.state)
     leader.state = cluster(node(), runs=(replace(run, status=RunStatus.REVERTING),))
@@ -224,21 +224,21 @@ def test_a_node_that_does_not_end_a_cancelled_run_is_left_to_fail_long_before_th
 
 def test_a_node_that_still_reverts_is_given_the_time_to_give_up() -> None:
     leader = Leader()
-    run = Run(FIRST, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=30)
+    run = Run(RUN_ID, RunStatus.ACTIVE, "n1", incarnation=3, duration_seconds=30)
     leader.state = cluster(node(), runs=(run,))
     now = 100.0
     while now <= 100 + 30 + limits.REVERT_FAILURE_TIMEOUT + limits.MAX_RUN_OVERRUN:
-        assert leader.ping(now, reverting_runs=[str(FIRST)]) is PingVerdict.WAITING
+        assert leader.ping(now, reverting_runs=[str(RUN_ID)]) is PingVerdict.WAITING
         assert leader.due(now) == []
         now += 0.5
     leader.due(now)
-    assert leader.ping(now, reverting_runs=[str(FIRST)]) is PingVerdict.STALLED
+    assert leader.ping(now, reverting_runs=[str(RUN_ID)]) is PingVerdict.STALLED
 
 
 def test_the_time_of_a_run_counts_from_when_this_leader_first_saw_it_live() -> None:
     leader = Leader()
     for status, at in ((RunStatus.GRANTED, 110.0), (RunStatus.ACTIVE, 120.0)):
-        leader.state = cluster(node(), runs=(Run(FIRST, status, "n1", duration_seconds=5),))
+        leader.state = cluster(node(), runs=(Run(RUN_ID, status, "n1", duration_seconds=5),))
         leader.ping(at)
         leader.due(at)
     for at in (124.0, 128.0, 132.0):
@@ -249,11 +249,11 @@ def test_the_time_of_a_run_counts_from_when_this_leader_first_saw_it_live() -> N
     assert leader.ping(135.2) is PingVerdict.STALLED
 
 
-def test_an_ended_run_stops_nobody() -> None:
+def test_an_ended_run_does_not_stall_its_node() -> None:
     leader = Leader()
-    leader.state = cluster(node(), runs=(Run(FIRST, RunStatus.ACTIVE, "n1", duration_seconds=5),))
+    leader.state = cluster(node(), runs=(Run(RUN_ID, RunStatus.ACTIVE, "n1", duration_seconds=5),))
     leader.due(100.0)
-    leader.state = cluster(node(), runs=(Run(FIRST, RunStatus.SUCCEEDED, "n1", duration_seconds=5),))
+    leader.state = cluster(node(), runs=(Run(RUN_ID, RunStatus.SUCCEEDED, "n1", duration_seconds=5),))
     leader.ping(104.0)
     leader.due(105.0)
     assert leader.ping(200.0) is PingVerdict.WAITING
@@ -280,7 +280,7 @@ def test_a_long_reason_is_compared_as_the_state_keeps_it() -> None:
     assert leader.due(104.1) == []
 
 
-def test_a_leader_that_has_not_heard_a_node_says_nothing_of_its_health() -> None:
+def test_a_leader_does_not_change_the_health_of_a_node_before_its_first_ping() -> None:
     leader = Leader(node(status=NodeStatus.DEGRADED, reasons=("disk full",)))
     assert leader.due(101.0) == []
 

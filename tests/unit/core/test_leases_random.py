@@ -1,4 +1,4 @@
-"""Random schedules over both sides of the lease; and proof that the schedules find what each rule is for."""
+"""Tests of both sides of the lease under random schedules, and of the schedules' ability to find bugs."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ SEEDS = range(40)
 
 
 def test_no_schedule_fails_a_node_before_its_lease_and_its_reversion_are_over() -> None:
-    worlds = [run_random_schedule(seed) for seed in SEEDS]
-    assert sum(world.failures for world in worlds) > len(SEEDS) / 4  # the schedules do something
-    assert sum(world.lapses for world in worlds) > len(SEEDS) / 4
-    assert sum(world.renewals for world in worlds) > 20 * len(SEEDS)
+    simulations = [run_random_schedule(seed) for seed in SEEDS]
+    # These counts show that the schedules exercise the protocol.
+    assert sum(simulation.failures for simulation in simulations) > len(SEEDS) / 4
+    assert sum(simulation.lapses for simulation in simulations) > len(SEEDS) / 4
+    assert sum(simulation.renewals for simulation in simulations) > 20 * len(SEEDS)
 
 
-class Unfenced(LeaderLeases):
-    """Answers every ping that a round has confirmed."""
+class LeasesWithoutFencing(LeaderLeases):
+    """A faulty leader that answers every ping that a round has confirmed."""
 
     def filter_answerable(self, pings: Iterable[WaitingPing], state: ClusterState) -> list[WaitingPing]:
         return list(pings)
@@ -35,8 +36,8 @@ class Unfenced(LeaderLeases):
         return verdict
 
 
-class Renewing(NodeLease):
-    """Counts a lease from when the pong arrives, not from when the ping was sent."""
+class LeaseFromPongArrival(NodeLease):
+    """A faulty lease that starts when the pong arrives instead of when the ping was sent."""
 
     def on_pong(self, seq, commit_index, now):  # type: ignore[no-untyped-def]
         if seq in self._ping_sent_at:
@@ -44,21 +45,21 @@ class Renewing(NodeLease):
         return super().on_pong(seq, commit_index, now)
 
 
-class Unelected(LeaderLeases):
-    """A new leader that does not wait out what the old one may have answered."""
+class LeasesWithoutElectionWait(LeaderLeases):
+    """A faulty leader that does not wait for the leases of its predecessor to expire."""
 
     def __init__(self, term: int, elected_at: float) -> None:
         super().__init__(term, elected_at - limits.NODE_FAILURE_TIMEOUT)
 
     def _monitor_for(self, now, node):  # type: ignore[no-untyped-def]
-        fresh = node.name not in self._monitors
-        watch = super()._monitor_for(now, node)
-        if fresh:
-            watch.answerable_at = self._elected_at
-        return watch
+        is_new = node.name not in self._monitors
+        monitor = super()._monitor_for(now, node)
+        if is_new:
+            monitor.answerable_at = self._elected_at
+        return monitor
 
 
-def finds(**classes: type) -> bool:
+def finds_violation(**classes: type) -> bool:
     for seed in range(100):
         try:
             run_random_schedule(seed, **classes)
@@ -68,12 +69,17 @@ def finds(**classes: type) -> bool:
 
 
 @pytest.mark.parametrize(
-    "classes", [{"leases_class": Unfenced}, {"leases_class": Unelected}, {"node_lease_class": Renewing}]
+    "classes",
+    [
+        {"leases_class": LeasesWithoutFencing},
+        {"leases_class": LeasesWithoutElectionWait},
+        {"node_lease_class": LeaseFromPongArrival},
+    ],
 )
-def test_the_schedules_find_a_lease_without_its_rule(classes: dict[str, type]) -> None:
-    assert finds(**classes)
+def test_the_schedules_detect_a_missing_lease_rule(classes: dict[str, type]) -> None:
+    assert finds_violation(**classes)
 
 
-def test_the_schedules_find_a_leader_in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_schedules_detect_a_failure_timeout_that_is_too_short(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "NODE_FAILURE_TIMEOUT", limits.LEASE_SECONDS + limits.REVERT_BUDGET - 1)
-    assert finds()
+    assert finds_violation()

@@ -1,4 +1,4 @@
-"""Steps that are done to pods: they run on the nodes of their pods, and the pods count."""
+"""Tests of steps that target pods. They run on the nodes of their pods, within the limit on pods."""
 
 from __future__ import annotations
 
@@ -14,57 +14,62 @@ from tests.support.core_tasks import pod_step
 
 @pytest.mark.parametrize("mode", ["parallel", "sequential"])
 def test_each_step_runs_where_its_pods_are(mode: str) -> None:
-    world = StateMachineDriver(4, proxies=())
-    world.accept("t", orchestration(mode, pod_step("a", "n1", "n2"), pod_step("b", "n2", "n3")))
-    assert world.state.tasks["t"].targets == ("n1", "n2", "n3")
-    assert world.finish("t").status == "completed"
-    assert [line.split()[1] for line in world.timeline("succeeded")] == ["1/0/n1/1", "1/0/n2/1", "1/1/n2/1", "1/1/n3/1"]
+    driver = StateMachineDriver(4, proxies=())
+    driver.accept("t", orchestration(mode, pod_step("a", "n1", "n2"), pod_step("b", "n2", "n3")))
+    assert driver.state.tasks["t"].targets == ("n1", "n2", "n3")
+    assert driver.finish("t").status == "completed"
+    assert [line.split()[1] for line in driver.timeline("succeeded")] == [
+        "1/0/n1/1",
+        "1/0/n2/1",
+        "1/1/n2/1",
+        "1/1/n3/1",
+    ]
 
 
 def test_only_nodes_that_have_faults_together_count_for_the_limit() -> None:
-    world = StateMachineDriver(3)
+    driver = StateMachineDriver(3)
     steps = pod_step("a", "n1"), pod_step("b", "n2")
-    world.accept("t", orchestration("parallel", *steps, limits=SafetyLimits(max_nodes=1)))
-    assert world.finish("t").status == "completed"
+    driver.accept("t", orchestration("parallel", *steps, limits=SafetyLimits(max_nodes=1)))
+    assert driver.finish("t").status == "completed"
     both = orchestration("parallel", pod_step("a", "n1", "n2"), limits=SafetyLimits(max_nodes=1))
-    assert_refused(world.submit("u", both), "refused", "would inject faults on 2 nodes")
+    assert_refused(driver.submit("u", both), "refused", "would inject faults on 2 nodes")
 
 
 def test_an_ended_task_says_which_pods_it_had() -> None:
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration("parallel", pod_step("a", "n1", "n2")))
-    world.finish("t")
-    assert find_task(world.state, "t", world.now_ms).steps[0].pods == ("shop/web-n1", "shop/web-n2")
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("parallel", pod_step("a", "n1", "n2")))
+    driver.finish("t")
+    assert find_task(driver.state, "t", driver.now_ms).steps[0].pods == ("shop/web-n1", "shop/web-n2")
 
 
 def test_no_more_pods_than_allowed_have_faults_at_once() -> None:
-    world = StateMachineDriver(3)
-    one = orchestration("parallel", pod_step("a", "n1"), limits=SafetyLimits(max_pods=1))
+    driver = StateMachineDriver(3)
+    limited = orchestration("parallel", pod_step("a", "n1"), limits=SafetyLimits(max_pods=1))
     assert_refused(
-        world.submit("u", replace(one, steps=(pod_step("a", "n1", "n2"),))),
+        driver.submit("u", replace(limited, steps=(pod_step("a", "n1", "n2"),))),
         "refused",
         "the limit is 1 at once (maxPods)",
     )
-    world.accept("t", one)
-    world.accept("other", orchestration("parallel", pod_step("a", "n2"), name="other"))
-    world.accept("same", orchestration("parallel", pod_step("a", "n1", fault="http_error"), name="same"))
-    world.plan()
-    (mine,), (theirs,), (same,) = (world.state.runs_of(task) for task in ("t", "other", "same"))
-    assert world.start(mine, "n1")["granted"]
-    assert assert_refused(world.start(theirs, "n2"), "refused", "2 pods would have faults")["retryable"]
-    assert world.start(same, "n1")["granted"]
+    driver.accept("t", limited)
+    driver.accept("other", orchestration("parallel", pod_step("a", "n2"), name="other"))
+    driver.accept("same", orchestration("parallel", pod_step("a", "n1", fault="http_error"), name="same"))
+    driver.plan()
+    (own_run,), (other_run,), (same_pod_run,) = (driver.state.runs_of(task) for task in ("t", "other", "same"))
+    assert driver.start(own_run, "n1")["granted"]
+    assert assert_refused(driver.start(other_run, "n2"), "refused", "2 pods would have faults")["retryable"]
+    assert driver.start(same_pod_run, "n1")["granted"]
 
 
-def test_one_node_after_the_other_has_only_its_own_pods_under_faults() -> None:
-    world = StateMachineDriver(3)
-    one = orchestration("sequential", pod_step("a", "n1", "n2", "n3"), limits=SafetyLimits(max_pods=1))
-    world.accept("t", one)
-    assert world.finish("t").status == "completed"
-    two = replace(one, steps=(replace(one.steps[0], pods=one.steps[0].pods * 2),))
-    assert_refused(world.submit("u", two), "refused", "the limit is 1 at once (maxPods)")
+def test_a_sequential_task_counts_only_the_pods_of_one_node() -> None:
+    driver = StateMachineDriver(3)
+    limited = orchestration("sequential", pod_step("a", "n1", "n2", "n3"), limits=SafetyLimits(max_pods=1))
+    driver.accept("t", limited)
+    assert driver.finish("t").status == "completed"
+    too_many_pods = replace(limited, steps=(replace(limited.steps[0], pods=limited.steps[0].pods * 2),))
+    assert_refused(driver.submit("u", too_many_pods), "refused", "the limit is 1 at once (maxPods)")
 
 
-def test_an_orchestration_is_the_same_though_its_pods_are_others() -> None:
+def test_the_digest_of_an_orchestration_ignores_its_pods() -> None:
     first = orchestration("parallel", pod_step("a", "n1"))
     second = replace(first, steps=(pod_step("a", "n2"),))
     assert first.digest == second.digest

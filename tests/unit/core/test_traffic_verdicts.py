@@ -1,4 +1,4 @@
-"""Verdicts from what clients and loads saw, second by second."""
+"""Tests of verdicts that are based on the traffic of clients and loads."""
 
 from __future__ import annotations
 
@@ -21,61 +21,66 @@ from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason, slowed
 
-OF_LOAD = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
+LOAD_PROBE = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
 LOAD = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=50.0))
 
 
-def of_clients(share: float) -> ResolvedProbe:
+def client_probe(share: float) -> ResolvedProbe:
     return ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": share})
 
 
 def test_what_a_service_does_while_a_task_is_paused_is_not_held_against_it() -> None:
-    world = StateMachineDriver()
-    world.accept("t", orchestration("parallel", steady_state=(of_clients(0.01),)))
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", steady_state=(client_probe(0.01),)))
 
     def relay(seconds: int, failed: int) -> None:
         for _ in range(seconds):
-            world.now_ms += 1000
-            world.tell("t", ProbeSource(0), 100, failed)
-            world.settle()
+            driver.now_ms += 1000
+            driver.tell("t", ProbeSource(0), 100, failed)
+            driver.settle()
 
-    while not world.state.runs:
+    while not driver.state.runs:
         relay(1, 0)
-    assert world.state.tasks["t"].status is TaskStatus.RUNNING
-    world.must(PauseTask("t"))
+    assert driver.state.tasks["t"].status is TaskStatus.RUNNING
+    driver.must(PauseTask("t"))
     relay(20, 100)
-    world.must(ResumeTask("t"))
+    driver.must(ResumeTask("t"))
     relay(3, 100)
-    assert all(run.ended for run in world.state.runs.values()), "no fault for a service that is not well"
+    assert all(run.ended for run in driver.state.runs.values()), "no fault for a service that is not well"
     relay(90, 0)
-    assert world.result("t").verdict == "passed"
+    assert driver.result("t").verdict == "passed"
 
 
-def test_nor_before_its_first_fault() -> None:
-    world = StateMachineDriver()
+def test_failures_during_a_pause_before_the_first_fault_are_ignored() -> None:
+    driver = StateMachineDriver()
     late = step("one", 10.0, delay_before_seconds=60.0)
-    world.accept("t", orchestration("parallel", late, steady_state=(of_clients(0.01),)))
+    driver.accept("t", orchestration("parallel", late, steady_state=(client_probe(0.01),)))
     for second in range(200):
-        world.now_ms += 1000
-        world.tell("t", ProbeSource(0), 100, 100 if 15 < second < 45 else 0)
+        driver.now_ms += 1000
+        driver.tell("t", ProbeSource(0), 100, 100 if 15 < second < 45 else 0)
         if second in (10, 50):
-            world.must(PauseTask("t") if second == 10 else ResumeTask("t"))
-        world.settle()
-    assert world.result("t").verdict == "passed"
+            driver.must(PauseTask("t") if second == 10 else ResumeTask("t"))
+        driver.settle()
+    assert driver.result("t").verdict == "passed"
 
 
-def play(world: StateMachineDriver, seconds: float, under: Callable[[int], tuple[int, int, bool]]) -> FinishedTask:
-    """A fault of this length. `under` says of each second from its begin on how many requests there were, how many of
-    them failed, and whether somebody waited in vain."""
-    world.accept("t", orchestration("parallel", step("one", seconds), steady_state=(of_clients(0.5),)))
+def run_task(
+    driver: StateMachineDriver, seconds: float, traffic_at: Callable[[int], tuple[int, int, bool]]
+) -> FinishedTask:
+    """Run a task whose fault lasts for `seconds`, and return its result.
+
+    `traffic_at` maps each second since the start of the fault to the number of requests, the number of failures, and
+    whether a request was stalled.
+    """
+    driver.accept("t", orchestration("parallel", step("one", seconds), steady_state=(client_probe(0.5),)))
     faulty = 0
-    while "t" in world.state.tasks:
-        world.now_ms += 1000
-        faulty += any(run.active_ms for run in world.state.runs.values())
-        asked, bad, hung = under(faulty) if faulty else (20, 0, False)
-        world.tell("t", ProbeSource(0), asked, bad, waiting=PendingRequests(hung, 2.0 * hung))
-        world.settle()
-    return world.result("t")
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        faulty += any(run.active_ms for run in driver.state.runs.values())
+        requests, bad, hung = traffic_at(faulty) if faulty else (20, 0, False)
+        driver.tell("t", ProbeSource(0), requests, bad, waiting=PendingRequests(hung, 2.0 * hung))
+        driver.settle()
+    return driver.result("t")
 
 
 @pytest.mark.parametrize(
@@ -90,13 +95,13 @@ def play(world: StateMachineDriver, seconds: float, under: Callable[[int], tuple
 def test_an_outage_breaks_the_service_if_it_is_clearly_longer_than_tolerated(
     outage: int, verdict: str, reason: BaseReason
 ) -> None:
-    result = play(StateMachineDriver(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
+    result = run_task(StateMachineDriver(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
     assert (result.verdict, result.explanation.reasons[0]) == (verdict, reason)
 
 
-def test_an_outage_begins_when_nobody_is_answered_and_not_when_the_first_client_gives_up() -> None:
-    """Its clients wait for 5 s, and the outage lasts for 8 s: 3 s with failures, which alone would be tolerated."""
-    result = play(
+def test_an_outage_begins_when_responses_stop_and_not_at_the_first_timeout() -> None:
+    """Clients time out after 5 s of an 8 s outage. The 3 s with failures alone would be tolerated."""
+    result = run_task(
         StateMachineDriver(), 12.0, lambda at: (0 if 2 <= at < 7 else 5, 5 if 7 <= at < 10 else 0, 2 <= at < 7)
     )
     assert result.verdict == "failed"
@@ -104,64 +109,64 @@ def test_an_outage_begins_when_nobody_is_answered_and_not_when_the_first_client_
 
 
 def test_a_fault_under_which_every_request_fails_is_no_pass_however_short_it_is() -> None:
-    result = play(StateMachineDriver(), 4.5, lambda at: (20, 20 * (at <= 5), False))
-    doubt = DuringFaults((slowed("web", 5),), NoGoodAnswer(FailedRequests("clients", 100, 100)))
-    assert (result.verdict, result.explanation) == ("inconclusive", Explanation.of(ReasonCategory.UNKNOWN, doubt))
+    result = run_task(StateMachineDriver(), 4.5, lambda at: (20, 20 * (at <= 5), False))
+    reason = DuringFaults((slowed("web", 5),), NoGoodAnswer(FailedRequests("clients", 100, 100)))
+    assert (result.verdict, result.explanation) == ("inconclusive", Explanation.of(ReasonCategory.UNKNOWN, reason))
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
-def test_an_outage_before_the_first_fault_is_not_its_doing(new_leader: bool) -> None:
-    world = StateMachineDriver()
-    world.accept("t", orchestration("parallel", step("one", 12.0), steady_state=(of_clients(0.5),)))
-    told = [
-        world.tell("t", ProbeSource(0), 2, 2 if -20 < second <= -13 else 0, at_ms=world.now_ms + 1000 * second)
+def test_an_outage_before_the_first_fault_is_not_attributed_to_it(new_leader: bool) -> None:
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", step("one", 12.0), steady_state=(client_probe(0.5),)))
+    samples = [
+        driver.tell("t", ProbeSource(0), 2, 2 if -20 < second <= -13 else 0, at_ms=driver.now_ms + 1000 * second)
         for second in range(-50, 0)
     ]
-    while "t" in world.state.tasks:
-        world.now_ms += 1000
-        told.append(world.tell("t", ProbeSource(0), 20, 0))
-        world.settle()
-        if new_leader and any(run.active_ms for run in world.state.runs.values()):
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        samples.append(driver.tell("t", ProbeSource(0), 20, 0))
+        driver.settle()
+        if new_leader and any(run.active_ms for run in driver.state.runs.values()):
             new_leader = False
-            world.services = SteadyStateEvaluator()
-            world.services.on_samples(world.now_ms, world.state, "n1", told)
-    result = world.result("t")
+            driver.services = SteadyStateEvaluator()
+            driver.services.on_samples(driver.now_ms, driver.state, "n1", samples)
+    result = driver.result("t")
     assert result.verdict == "passed"
     assert result.evaluation.probes[0].counts_during_faults.bad == 0
 
 
 def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
-    """Where the fault is every request fails, but few requests go there."""
-    world = StateMachineDriver(2)
-    world.accept("t", orchestration("parallel", step("long", 60.0), steady_state=(of_clients(0.05),)))
-    told: dict[str, list[TaskSample]] = {"n1": [], "n2": []}
+    """Every request fails on the node with the fault, but that node gets few requests."""
+    driver = StateMachineDriver(2)
+    driver.accept("t", orchestration("parallel", step("long", 60.0), steady_state=(client_probe(0.05),)))
+    samples: dict[str, list[TaskSample]] = {"n1": [], "n2": []}
     for _ in range(30):
-        world.now_ms += 1000
-        told["n1"].append(world.tell("t", ProbeSource(0), 10, 10))
-        told["n2"].append(world.tell("t", ProbeSource(0), 990, 0, node="n2"))
-        world.settle()
-    assert world.state.tasks["t"].status is TaskStatus.RUNNING
-    world.services = SteadyStateEvaluator()
-    for name, sent in told.items():
-        world.services.on_samples(world.now_ms, world.state, name, sent)
-        world.settle()
-    assert world.state.tasks["t"].status is TaskStatus.RUNNING
+        driver.now_ms += 1000
+        samples["n1"].append(driver.tell("t", ProbeSource(0), 10, 10))
+        samples["n2"].append(driver.tell("t", ProbeSource(0), 990, 0, node="n2"))
+        driver.settle()
+    assert driver.state.tasks["t"].status is TaskStatus.RUNNING
+    driver.services = SteadyStateEvaluator()
+    for name, node_samples in samples.items():
+        driver.services.on_samples(driver.now_ms, driver.state, name, node_samples)
+        driver.settle()
+    assert driver.state.tasks["t"].status is TaskStatus.RUNNING
 
 
 @pytest.mark.parametrize("late", [0, 1500])
 def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> None:
-    """Until the last fault was off, also if nodes tell of a second somewhat later."""
-    world = StateMachineDriver()
-    world.accept("t", orchestration("parallel", step("one", 5.0)))
-    while "t" in world.state.tasks:
-        world.now_ms += 500
-        at_ms = world.now_ms - late
+    """The summary covers the time until the last fault is reverted, even if nodes report late."""
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", step("one", 5.0)))
+    while "t" in driver.state.tasks:
+        driver.now_ms += 500
+        at_ms = driver.now_ms - late
         if at_ms % 1000 == 0:
-            faulty = [run for run in world.state.runs.values() if run.active_ms and at_ms > run.active_ms]
+            faulty = [run for run in driver.state.runs.values() if run.active_ms and at_ms > run.active_ms]
             failed = 20 if faulty and not any(0 < run.ended_ms < at_ms for run in faulty) else 0
-            world.tell("", ClientTrafficSource(), 20, failed, at_ms=at_ms)
-        world.settle()
-    result = world.result("t")
+            driver.tell("", ClientTrafficSource(), 20, failed, at_ms=at_ms)
+        driver.settle()
+    result = driver.result("t")
     assert (result.status, result.verdict) == ("completed", "observed")
     assert result.explanation.reasons == (ClientsAllFailed(5, total_seconds=5),)
 
@@ -169,47 +174,47 @@ def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> No
 # ---- loads
 
 
-def under_load(world: StateMachineDriver, bad: int, *probes: ResolvedProbe) -> None:
-    """A task whose load gets so many bad answers of 50 each second; its fault is on for ten seconds."""
-    world.accept("t", orchestration("parallel", steady_state=probes, load=(LOAD,)))
-    while "t" in world.state.tasks:
-        world.now_ms += 500
-        if world.now_ms % 1000 == 0:
+def run_under_load(driver: StateMachineDriver, bad: int, *probes: ResolvedProbe) -> None:
+    """Run a task with a ten-second fault and a load of which `bad` of 50 requests fail each second."""
+    driver.accept("t", orchestration("parallel", steady_state=probes, load=(LOAD,)))
+    while "t" in driver.state.tasks:
+        driver.now_ms += 500
+        if driver.now_ms % 1000 == 0:
             for source in (ClientTrafficSource(), *map(ProbeSource, range(len(probes)))):
-                world.tell("t", source, 50, bad)
-        world.settle()
+                driver.tell("t", source, 50, bad)
+        driver.settle()
 
 
-def test_nothing_is_broken_before_a_load_has_told_how_the_service_does() -> None:
-    """Its first requests come with the task, so there is no minute before that could tell."""
-    world = StateMachineDriver()
-    under_load(world, 50, OF_LOAD)
-    result = world.result("t")
+def test_no_fault_is_injected_before_a_load_has_shown_a_healthy_baseline() -> None:
+    """The load starts with the task, so no earlier traffic can serve as its baseline."""
+    driver = StateMachineDriver()
+    run_under_load(driver, 50, LOAD_PROBE)
+    result = driver.result("t")
     assert result.verdict == "inconclusive"
     assert_reason(result.explanation, FailedRequests, probe="served")
     assert not result.started_ms
-    world = StateMachineDriver()
-    under_load(world, 0, OF_LOAD)
-    assert world.result("t").verdict == "passed"
+    driver = StateMachineDriver()
+    run_under_load(driver, 0, LOAD_PROBE)
+    assert driver.result("t").verdict == "passed"
 
 
-def test_what_a_load_saw_is_what_clients_saw() -> None:
-    world = StateMachineDriver()
-    under_load(world, 50)
-    assert world.result("t").verdict == "observed"
-    assert world.result("t").explanation.reasons == (ClientsAllFailed(10, total_seconds=10),)
+def test_the_requests_of_a_load_count_as_client_traffic() -> None:
+    driver = StateMachineDriver()
+    run_under_load(driver, 50)
+    assert driver.result("t").verdict == "observed"
+    assert driver.result("t").explanation.reasons == (ClientsAllFailed(10, total_seconds=10),)
 
 
-def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> None:
-    world = StateMachineDriver()
-    world.accept("t", orchestration("parallel", steady_state=(OF_LOAD,), load=(LOAD,)))
-    world.must(PauseTask("t"))
+def test_a_task_may_be_paused_for_long_before_its_load_has_reported() -> None:
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", steady_state=(LOAD_PROBE,), load=(LOAD,)))
+    driver.must(PauseTask("t"))
     for second in range(250):
-        world.now_ms += 1000
-        world.settle()
+        driver.now_ms += 1000
+        driver.settle()
         if second == 200:
-            world.must(ResumeTask("t"))
-    assert world.state.tasks["t"].status is TaskStatus.PENDING
+            driver.must(ResumeTask("t"))
+    assert driver.state.tasks["t"].status is TaskStatus.PENDING
 
 
 @pytest.mark.parametrize(
@@ -222,21 +227,23 @@ def test_a_task_may_be_paused_for_long_before_its_load_has_told_anything() -> No
     ],
 )
 def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, verdict: str, failed: int) -> None:
-    """Half of the requests hang in these seconds of a fault, for ten seconds beyond its end. Two always wait."""
-    world = StateMachineDriver()
-    world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
+    """Half of the requests in the seconds `hang` stall until ten seconds after the fault. Two are always pending."""
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(client_probe(0.05),)))
     second = -1
     waiting = 0
-    while "t" in world.state.tasks:
-        world.now_ms += 1000
-        second += any(run.active_ms for run in world.state.runs.values())
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        second += any(run.active_ms for run in driver.state.runs.values())
         ended = waiting if second == 30 and end != "never" else 0
         waiting += 10 * (second in hang) - ended
-        asked = 20 - 10 * (second in hang) + ended
+        requests = 20 - 10 * (second in hang) + ended
         oldest = second - hang[0] + 1 if waiting else 0.5
-        world.tell("t", ProbeSource(0), asked, ended * (end == "fail"), waiting=PendingRequests(waiting + 2, oldest))
-        world.settle()
-    result = world.result("t")
+        driver.tell(
+            "t", ProbeSource(0), requests, ended * (end == "fail"), waiting=PendingRequests(waiting + 2, oldest)
+        )
+        driver.settle()
+    result = driver.result("t")
     assert result.verdict == verdict
     if verdict == "failed":
         assert_reason(result.explanation, FailedRequests, probe="clients", total=390, failed=failed)
@@ -245,16 +252,18 @@ def test_a_request_that_ends_after_a_fault_counts_for_it(hang: range, end: str, 
 
 
 def test_a_second_in_which_requests_only_wait_is_no_request() -> None:
-    result = play(
+    result = run_task(
         StateMachineDriver(), 20.0, lambda second: (0, 0, True) if second % 4 and second < 20 else (20, 0, False)
     )
-    (seen,) = result.evaluation.probes
-    assert (seen.counts_during_faults.asked, seen.counts_during_faults.bad) == (80, 0)
+    (probe_summary,) = result.evaluation.probes
+    assert (probe_summary.counts_during_faults.asked, probe_summary.counts_during_faults.bad) == (80, 0)
 
 
-_NOBODY = PendingRequests()
+_NONE_PENDING = PendingRequests()
 _HARMLESS: dict[str, Callable[[int], tuple[int, int, PendingRequests]]] = {
-    "clients retry at once in a short outage": lambda at: (500, 500, _NOBODY) if at in (9, 10) else (20, 0, _NOBODY),
+    "clients retry at once in a short outage": lambda at: (
+        (500, 500, _NONE_PENDING) if at in (9, 10) else (20, 0, _NONE_PENDING)
+    ),
     "a poll is open while it recovers": lambda at: (
         20,
         20 * (21 <= at < 33),
@@ -265,14 +274,14 @@ _HARMLESS: dict[str, Callable[[int], tuple[int, int, PendingRequests]]] = {
 
 
 @pytest.mark.parametrize("name", _HARMLESS)
-def test_what_is_not_held_against_a_fault(name: str) -> None:
-    world = StateMachineDriver()
+def test_harmless_traffic_patterns_pass(name: str) -> None:
+    driver = StateMachineDriver()
     second = -1
-    world.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(of_clients(0.05),)))
-    while "t" in world.state.tasks:
-        world.now_ms += 1000
-        second += any(run.active_ms for run in world.state.runs.values())
-        asked, bad, waiting = _HARMLESS[name](second)
-        world.tell("t", ProbeSource(0), asked, bad, waiting=waiting)
-        world.settle()
-    assert world.result("t").verdict == "passed"
+    driver.accept("t", orchestration("parallel", step("one", 20.0), steady_state=(client_probe(0.05),)))
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        second += any(run.active_ms for run in driver.state.runs.values())
+        requests, bad, waiting = _HARMLESS[name](second)
+        driver.tell("t", ProbeSource(0), requests, bad, waiting=waiting)
+        driver.settle()
+    assert driver.result("t").verdict == "passed"

@@ -1,4 +1,4 @@
-"""A search for weak spots as a task: who takes part, how it ends, what is kept, and its verdict."""
+"""Tests of an exploration as a task: its nodes, its end, its stored findings and its verdict."""
 
 from __future__ import annotations
 
@@ -61,15 +61,15 @@ from tests.support.search_cluster import (
 )
 
 
-def spot(*faults: int) -> WeakSpot:
+def weak_spot(*faults: int) -> WeakSpot:
     arms = (
         ArmResult(faults, 9, 9, 0, 5.0),
-        *(ArmResult(part, 9, 0, 0, 5.0) for part in combinations(faults, len(faults) - 1)),
+        *(ArmResult(subset, 9, 0, 0, 5.0) for subset in combinations(faults, len(faults) - 1)),
     )
     return WeakSpot(faults, ("GET /checkout",), arms, 20.0)
 
 
-def test_the_nodes_take_part_that_have_a_proxy_and_one_that_nobody_has_is_refused() -> None:
+def test_nodes_with_a_listed_proxy_take_part_and_an_unknown_proxy_is_refused() -> None:
     shop = SearchCluster()
     refused = shop.submit("u", search_experiment({"proxies": ["stock", "male"]}))
     assert refused["error"] == "no target node of the search has the proxy male (they have: mail, other, shop, stock)"
@@ -78,7 +78,7 @@ def test_the_nodes_take_part_that_have_a_proxy_and_one_that_nobody_has_is_refuse
     assert shop.state.tasks["t"].seed != replace(shop.state.tasks["t"], id="u").seed
 
 
-def test_nothing_is_dealt_before_approval_or_while_a_node_is_about_to_take_part() -> None:
+def test_no_trials_are_assigned_before_approval_or_while_a_node_is_joining() -> None:
     shop = SearchCluster()
     shop.nodes["n2"].asks = False
     shop.accept("t", search_experiment(requireApproval=True))
@@ -94,29 +94,35 @@ def test_nothing_is_dealt_before_approval_or_while_a_node_is_about_to_take_part(
 
 def test_weak_spots_fail_it_and_each_is_announced_once() -> None:
     shop = SearchCluster().begin()
-    shop.find(weak_spots=(spot(1, 3),), ending=ExplorationEndReason.NONE).find(
-        weak_spots=(spot(1, 3), spot(0)), failed=143
+    shop.find(weak_spots=(weak_spot(1, 3),), ending=ExplorationEndReason.NONE).find(
+        weak_spots=(weak_spot(1, 3), weak_spot(0)), failed=143
     )
     assert shop.ending() == (
         "completed",
         "failed: 2 weak spots in 11 min, such as stock down; of 16 500 requests that took part, 143 failed",
     )
-    events = [one.data["faults"] for one in shop.machine.events.after(0, 0) if one.type is EventType.WEAK_SPOT_FOUND]
+    events = [
+        event.data["faults"] for event in shop.machine.events.after(0, 0) if event.type is EventType.WEAK_SPOT_FOUND
+    ]
     assert events == [["stock slow", "mail slow"], ["stock down"]]
     view = find_task(shop.state, "t", shop.now_ms)
-    assert view.findings == replace(SETTLED_FINDINGS, weak_spots=(spot(1, 3), spot(0)), failed=143, memory=b"")
+    assert view.findings == replace(
+        SETTLED_FINDINGS, weak_spots=(weak_spot(1, 3), weak_spot(0)), failed=143, memory=b""
+    )
     assert view.steps[0].status == "succeeded"
     assert view.ended_ms - view.started_ms < 40_000
 
 
-def with_cell(
-    faults: tuple[int, ...], state: FaultSetState, doubt: UndecidedReason = UndecidedReason.NONE
+def results_with(
+    faults: tuple[int, ...], state: FaultSetState, undecided_reason: UndecidedReason = UndecidedReason.NONE
 ) -> tuple[FaultSetResult, ...]:
-    return tuple(FaultSetResult(faults, state, 3, 0, doubt) if cell.faults == faults else cell for cell in HELD_CELLS)
+    return tuple(
+        FaultSetResult(faults, state, 3, 0, undecided_reason) if cell.faults == faults else cell for cell in HELD_CELLS
+    )
 
 
-def passing(found: HeaderPropagation) -> tuple[ProxyReach, ...]:
-    return REACHED_PROXIES[0], replace(REACHED_PROXIES[1], passing=found)
+def reach_with(propagation: HeaderPropagation) -> tuple[ProxyReach, ...]:
+    return REACHED_PROXIES[0], replace(REACHED_PROXIES[1], passing=propagation)
 
 
 def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
@@ -135,12 +141,18 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ({}, {}, "passed", AllSetsHeld, {"held": 8, "total": 8, "has_known_weak_spots": False}),
         (
             {},
-            {"cells": with_cell((0, 2), FaultSetState.NEVER_TOGETHER)},
+            {"cells": results_with((0, 2), FaultSetState.NEVER_TOGETHER)},
             "passed",
             AllSetsHeld,
             {"held": 7, "unused_combinations": 1},
         ),
-        ({}, {"cells": with_cell((0,), FaultSetState.NEVER_TOGETHER)}, "passed", AllSetsHeld, {"unreached_faults": 1}),
+        (
+            {},
+            {"cells": results_with((0,), FaultSetState.NEVER_TOGETHER)},
+            "passed",
+            AllSetsHeld,
+            {"unreached_faults": 1},
+        ),
         (
             {},
             {"unsearched": ("POST /buy",), "unsearched_share": 0.01},
@@ -159,7 +171,7 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ),
         (
             {"everybody": ["mail"]},
-            {"reach": passing(HeaderPropagation.NOT_HTTP)},
+            {"reach": reach_with(HeaderPropagation.NOT_HTTP)},
             "passed",
             AllSetsHeld,
             {"held": 8, "total": 8},
@@ -173,14 +185,14 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ),
         (
             {},
-            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.NO_EFFECT)},
+            {"cells": results_with((2,), FaultSetState.UNDECIDED, UndecidedReason.NO_EFFECT)},
             "inconclusive",
             SetInDoubt,
             {"doubt": UndecidedReason.NO_EFFECT},
         ),
         (
             {},
-            {"reach": passing(HeaderPropagation.DROPPED)[1:]},
+            {"reach": reach_with(HeaderPropagation.DROPPED)[1:]},
             "inconclusive",
             ProxiesNotReached,
             {"passing": HeaderPropagation.DROPPED, "entry": "shop", "arrives_nowhere": True},
@@ -196,21 +208,21 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ({}, {"ending": ExplorationEndReason.FULL}, "inconclusive", SearchUnfinished, {"obstacle": FindingsFull()}),
         (
             {"atOnce": 3},
-            {"ending": ExplorationEndReason.NONE, "weak_spots": (spot(0),)},
+            {"ending": ExplorationEndReason.NONE, "weak_spots": (weak_spot(0),)},
             "failed",
             MoreWeakSpotsPossible,
             {"gaps": (SearchUnfinished(SearchOutOfTime()),)},
         ),
         (
             {},
-            {"cells": (), "ending": ExplorationEndReason.NONE, "weak_spots": (spot(0),)},
+            {"cells": (), "ending": ExplorationEndReason.NONE, "weak_spots": (weak_spot(0),)},
             "failed",
             SetsUndecided,
             {"example": ("stock slow",)},
         ),
         (
             {},
-            {"cells": tuple(FaultSetResult(one, FaultSetState.NEVER_TOGETHER, 0, 0) for one in FAULT_SETS)},
+            {"cells": tuple(FaultSetResult(faults, FaultSetState.NEVER_TOGETHER, 0, 0) for faults in FAULT_SETS)},
             "inconclusive",
             NoFaultReachedRequests,
             {},
@@ -231,14 +243,14 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ),
         (
             {},
-            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.ERROR_TEXT)},
+            {"cells": results_with((2,), FaultSetState.UNDECIDED, UndecidedReason.ERROR_TEXT)},
             "inconclusive",
             SetInDoubt,
             {"doubt": UndecidedReason.ERROR_TEXT},
         ),
         (
             {},
-            {"cells": with_cell((2,), FaultSetState.UNDECIDED, UndecidedReason.RARE)},
+            {"cells": results_with((2,), FaultSetState.UNDECIDED, UndecidedReason.RARE)},
             "inconclusive",
             SetInDoubt,
             {"doubt": UndecidedReason.RARE},
@@ -247,28 +259,28 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ({}, {"cells": (), "ending": ExplorationEndReason.NONE}, "inconclusive", SearchOutOfTime, {}),
         (
             {},
-            {"reach": passing(HeaderPropagation.DROPPED)},
+            {"reach": reach_with(HeaderPropagation.DROPPED)},
             "inconclusive",
             ProxiesNotReached,
             at_mail(HeaderPropagation.DROPPED),
         ),
         (
             {},
-            {"reach": passing(HeaderPropagation.REWRITTEN)},
+            {"reach": reach_with(HeaderPropagation.REWRITTEN)},
             "inconclusive",
             ProxiesNotReached,
             at_mail(HeaderPropagation.REWRITTEN),
         ),
         (
             {},
-            {"reach": passing(HeaderPropagation.SOMETIMES)},
+            {"reach": reach_with(HeaderPropagation.SOMETIMES)},
             "inconclusive",
             ProxiesNotReached,
             at_mail(HeaderPropagation.SOMETIMES),
         ),
         (
             {},
-            {"reach": passing(HeaderPropagation.NOT_HTTP)},
+            {"reach": reach_with(HeaderPropagation.NOT_HTTP)},
             "inconclusive",
             ProxiesNotReached,
             at_mail(HeaderPropagation.NOT_HTTP),
@@ -284,7 +296,7 @@ def at_mail(problem: HeaderPropagation) -> dict[str, Any]:
         ),
     ],
 )
-def test_it_passes_only_with_an_answer_for_everything(
+def test_it_passes_only_if_every_fault_set_is_decided(
     explore: dict[str, Any], changes: dict[str, Any], verdict: str, reason_type: type[BaseReason], facts: dict[str, Any]
 ) -> None:
     result = SearchCluster().begin(search_experiment(explore)).find(**changes).finish("t")
@@ -292,7 +304,7 @@ def test_it_passes_only_with_an_answer_for_everything(
     assert_reason(result.explanation, reason_type, **facts)
 
 
-def test_few_other_customers_are_no_reason_to_doubt() -> None:
+def test_few_non_participants_do_not_make_it_inconclusive() -> None:
     shop = SearchCluster().begin(search_experiment(customersPercent=99))
     shop.others = 0, 0
     shop.pass_time(55)
@@ -300,7 +312,7 @@ def test_few_other_customers_are_no_reason_to_doubt() -> None:
     assert shop.ending()[1].startswith("passed")
 
 
-def test_if_all_take_part_nobody_misses_the_others() -> None:
+def test_non_participants_are_not_required_if_all_requests_take_part() -> None:
     shop = SearchCluster().begin(search_experiment(customersPercent=100))
     shop.others = 0, 0
     shop.pass_time(120)
@@ -309,11 +321,11 @@ def test_if_all_take_part_nobody_misses_the_others() -> None:
 
 
 @pytest.mark.parametrize("over", [False, True])
-def test_it_fails_if_the_others_suffer_and_names_what_everybody_had(over: bool) -> None:
+def test_it_fails_if_non_participants_suffer_and_names_the_global_fault(over: bool) -> None:
     shop = (
         SearchCluster()
         .begin(search_experiment({"everybody": ["mail"]}))
-        .find(ending=ExplorationEndReason.NONE, turn=2, weak_spots=(spot(0),))
+        .find(ending=ExplorationEndReason.NONE, turn=2, weak_spots=(weak_spot(0),))
     )
     shop.others = 100, 100
     shop.pass_time(2)
@@ -344,12 +356,12 @@ def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
 def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused() -> None:
     shop = SearchCluster({"n1": ["shop", "stock"], "n2": ["mail"]}).begin()
     shop.fail("n2")
-    dealt = []
+    may_assign = []
     for _ in range(2):
         shop.pass_time(40)
-        dealt.append(may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
-    assert dealt == [False, True]
-    line = shop.find(cells=with_cell((0, 2), FaultSetState.NEVER_TOGETHER)).ending()[1]
+        may_assign.append(may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
+    assert may_assign == [False, True]
+    line = shop.find(cells=results_with((0, 2), FaultSetState.NEVER_TOGETHER)).ending()[1]
     assert line.startswith("inconclusive")
     assert_reason(shop.result("t").explanation, ProxyLeftSearch, proxy="mail")
 
@@ -368,13 +380,13 @@ def test_it_ends_when_no_entry_is_left() -> None:
 
 
 def test_it_continues_after_a_pause() -> None:
-    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=ExplorationEndReason.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(weak_spot(0),), ending=ExplorationEndReason.NONE)
     shop.must(c.PauseTask("t"))
     shop.pass_time(5)
     assert not shop.active()
     shop.must(c.ResumeTask("t"))
     shop.until(shop.active)
-    assert shop.state.tasks["t"].exploration_progress.findings.weak_spots == (spot(0),)
+    assert shop.state.tasks["t"].exploration_progress.findings.weak_spots == (weak_spot(0),)
 
 
 @pytest.mark.parametrize(
@@ -382,30 +394,34 @@ def test_it_continues_after_a_pause() -> None:
     [(c.CancelTask("t"), "cancelled"), (c.Halt("h", "fire", "n1"), "halted"), (c.PauseTask("t"), "failed")],
 )
 def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> None:
-    shop = SearchCluster().begin().find(weak_spots=(spot(0),), ending=ExplorationEndReason.NONE)
+    shop = SearchCluster().begin().find(weak_spots=(weak_spot(0),), ending=ExplorationEndReason.NONE)
     assert (
         snapshot.unpack(shop.machine.snapshot()).state.tasks["t"].exploration_progress
         == shop.state.tasks["t"].exploration_progress
     )
     shop.must(command)
     ended, line = shop.ending()
-    assert (ended, shop.result("t").findings.weak_spots) == (status, (spot(0),))
+    assert (ended, shop.result("t").findings.weak_spots) == (status, (weak_spot(0),))
     assert line.startswith("failed")
     assert_reason(shop.result("t").explanation, WeakSpotsFound, count=1, smallest=("stock down",))
 
 
-def test_findings_that_do_not_fit_the_search_or_its_room_are_refused() -> None:
+def test_invalid_or_oversized_findings_are_refused() -> None:
     shop = SearchCluster().begin()
-    for wrong in (Findings(weak_spots=(spot(4),)), Findings(turn=4), Findings(memory=bytes(limits.MAX_FINDINGS_BYTES))):
-        assert not shop.do(c.RecordFindings(shop.term, "t", wrong))["ok"]
+    for invalid in (
+        Findings(weak_spots=(weak_spot(4),)),
+        Findings(turn=4),
+        Findings(memory=bytes(limits.MAX_FINDINGS_BYTES)),
+    ):
+        assert not shop.do(c.RecordFindings(shop.term, "t", invalid))["ok"]
     before = len(shop.machine.snapshot())
     shop.find(Findings(memory=bytes(limits.MAX_FINDINGS_BYTES - 20)))
     assert 90_000 < len(shop.machine.snapshot()) - before < shop.state.tasks["t"].reserved_bytes
 
 
-def names(ended: FinishedTask) -> list[list[str]]:
+def weak_spot_names(ended: FinishedTask) -> list[list[str]]:
     assert ended.exploration is not None
-    return [[str(ended.exploration.candidates[place]) for place in one.faults] for one in ended.findings.weak_spots]
+    return [[str(ended.exploration.candidates[index]) for index in spot.faults] for spot in ended.findings.weak_spots]
 
 
 @pytest.mark.parametrize(("count", "all_fit"), [(6, True), (20, True), (39, False)])
@@ -413,17 +429,22 @@ def test_the_summary_keeps_weak_spots_as_long_as_they_fit(count: int, all_fit: b
     proxies = [f"service-number-{number}" for number in range(40)]
     shop = SearchCluster({"n1": ["shop", *proxies]}).begin(search_experiment({"proxies": proxies}))
     cells = tuple(FaultSetResult(faults, FaultSetState.HELD, 150, 0) for faults in combinations(range(80), 2))
-    shop.find(weak_spots=tuple(spot(2 * number, 79) for number in range(count)), cells=cells)
-    found = names(shop.finish("t"))
-    assert len(found) == count if all_fit else 20 < len(found) < count
-    assert found == [[f"{proxy} down", "service-number-39 slow"] for proxy in proxies[: len(found)]]
+    shop.find(weak_spots=tuple(weak_spot(2 * number, 79) for number in range(count)), cells=cells)
+    kept_names = weak_spot_names(shop.finish("t"))
+    assert len(kept_names) == count if all_fit else 20 < len(kept_names) < count
+    assert kept_names == [[f"{proxy} down", "service-number-39 slow"] for proxy in proxies[: len(kept_names)]]
 
 
-def test_counts_alone_are_written_seldom_if_they_are_many_and_news_at_once() -> None:
+def test_large_findings_are_written_rarely_unless_more_than_counts_changed() -> None:
     task = SearchCluster().begin().find(ending=ExplorationEndReason.NONE, memory=bytes(40_000)).state.tasks["t"]
-    known = task.exploration_progress.findings
-    counted = replace(known, requests=known.requests + 1)
+    recorded = task.exploration_progress.findings
+    counted = replace(recorded, requests=recorded.requests + 1)
     assert [is_write_due(task, counted, seconds) for seconds in (1, 4, 6)] == [False, False, True]
-    for news in ({"failed": 1}, {"turn": 0}, {"weak_spots": (spot(0),)}, {"ending": ExplorationEndReason.BUDGET}):
-        assert [is_write_due(task, replace(known, **news), seconds) for seconds in (0.9, 1)] == [False, True]
-    assert not is_write_due(task, known, 100)
+    for change in (
+        {"failed": 1},
+        {"turn": 0},
+        {"weak_spots": (weak_spot(0),)},
+        {"ending": ExplorationEndReason.BUDGET},
+    ):
+        assert [is_write_due(task, replace(recorded, **change), seconds) for seconds in (0.9, 1)] == [False, True]
+    assert not is_write_due(task, recorded, 100)

@@ -1,4 +1,4 @@
-"""Releases side by side: what is held back, and what ends a peer instead of making it differ."""
+"""Tests of clusters with mixed releases: commands are held back, or stop a peer before it diverges."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from raftchaos.model.state.nodes import Node
 
 
 class NoteNode(c.Command, frozen=True):
-    """What a later release may bring."""
+    """A command that a later release might add."""
 
     since: ClassVar[str] = "0.10.0"
     name: str
@@ -25,7 +25,7 @@ class NoteNode(c.Command, frozen=True):
 
 @pytest.fixture
 def later(monkeypatch: pytest.MonkeyPatch) -> Iterator[bytes]:
-    """A command of a later release, in a peer that runs it."""
+    """An encoded command of a later release, which this peer is patched to know."""
     monkeypatch.setitem(c.KINDS, NoteNode.kind, NoteNode)
     return c.encode(NoteNode("a"))
 
@@ -35,17 +35,17 @@ def nodes(*versions: str) -> dict[str, Node]:
 
 
 @pytest.mark.parametrize("versions", [(), ("0.10.0",), ("0.10.0", "0.10.1", "1.0.0", "0.10.0.dev3")])
-def test_what_every_node_knows_is_proposed(later: bytes, versions: tuple[str, ...]) -> None:
+def test_a_command_that_all_nodes_know_passes_the_gate(later: bytes, versions: tuple[str, ...]) -> None:
     version_gate.check(later, nodes(*versions))
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.9.9", "", "unknown"])
-def test_what_some_node_does_not_know_is_held_back(later: bytes, version: str) -> None:
+def test_a_command_that_a_node_does_not_know_is_held_back(later: bytes, version: str) -> None:
     with pytest.raises(Refused, match=r"noteNode needs release 0\.10\.0; these nodes run an older one, .*: n1$"):
         version_gate.check(later, nodes("0.10.0", version, "1.2.3"))
 
 
-def test_what_the_first_release_had_is_never_held_back() -> None:
+def test_commands_of_the_first_release_are_never_held_back() -> None:
     version_gate.check(c.encode(c.Resume([])), nodes("0.1.0", "", "unknown"))
 
 
@@ -57,7 +57,7 @@ def test_every_command_says_which_release_brought_it() -> None:
         assert c.kind_of(msgpack.packb([c.VERSION, kind, {}])) is cls
 
 
-def test_a_field_of_a_later_release_is_not_passed_over() -> None:
+def test_a_field_of_a_later_release_is_not_ignored() -> None:
     machine = ReplicatedState()
     data = msgpack.packb([c.VERSION, "resume", {"halts": [], "why": "since we can"}])
     assert machine.apply(CommittedEntry(1, 1, "a:1:1", 0, data))["ok"] is False
@@ -68,12 +68,12 @@ def test_a_field_of_a_later_release_is_not_passed_over() -> None:
 
 
 @pytest.mark.parametrize("fields", [{}, [], ["halts"], "halts", 7, None, {"halts": [], 3: 4}])
-def test_what_is_no_command_of_any_release_is_a_usage_error(fields: object) -> None:
+def test_a_malformed_command_is_a_usage_error(fields: object) -> None:
     data = msgpack.packb([c.VERSION, "resume", fields])
     with pytest.raises((UsageError, c.UnknownCommandError)):
         c.decode(data)
 
 
-def test_a_part_after_the_caller_is_not_passed_over() -> None:
+def test_an_element_after_the_caller_is_not_ignored() -> None:
     with pytest.raises(UsageError, match="not a valid command"):
         c.decode(msgpack.packb([c.VERSION, "resume", {"halts": []}, None, "more"]))

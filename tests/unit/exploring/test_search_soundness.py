@@ -1,4 +1,4 @@
-"""A search claims no more than it has tried, and counts all whom it has harmed."""
+"""Tests that an exploration claims no more than it has tried, and counts every request that it harmed."""
 
 from __future__ import annotations
 
@@ -24,29 +24,29 @@ from tests.support.exploration.simulated_services import FAULT_KINDS, SimulatedD
 CALLS = {"mail": SimulatedDependency(), "stock": SimulatedDependency(needed=True)}
 
 
-def state(shop: SimulatedShop, found: Findings, name: str) -> FaultSetState:
-    return next(cell.state for cell in found.cells if cell.faults == shop.set(name))
+def state_of(shop: SimulatedShop, findings: Findings, name: str) -> FaultSetState:
+    return next(set_result.state for set_result in findings.cells if set_result.faults == shop.set(name))
 
 
 def test_a_quiet_endpoint_is_waited_for_beside_a_busy_one() -> None:
     shop = SimulatedShop(CALLS, {"GET /": (200, ["mail"]), "POST /buy": (1, ["stock"])})
-    stage = SearchDriver(shop.exploration(customers_share=0.05), shop)
-    stage.run(100)
-    assert state(shop, stage.findings(), "stock down") in (
+    driver = SearchDriver(shop.exploration(customers_share=0.05), shop)
+    driver.run(100)
+    assert state_of(shop, driver.findings(), "stock down") in (
         FaultSetState.OPEN,
         FaultSetState.SUSPECTED,
         FaultSetState.BROKEN,
     )
 
 
-def test_what_an_endpoint_uses_is_not_settled_before_it_has_had_faults() -> None:
+def test_fault_sets_stay_undecided_if_an_endpoint_goes_quiet_before_it_was_tested() -> None:
     shop = SimulatedShop(CALLS, {"GET /": (40, ["mail"]), "POST /buy": (4, ["mail", "stock"])})
-    stage = SearchDriver(shop.exploration(), shop)
-    stage.run(1.5)
+    driver = SearchDriver(shop.exploration(), shop)
+    driver.run(1.5)
     shop.rates["POST /buy"] = 0
-    found = stage.finish(60, every=10)
-    assert found.ending is ExplorationEndReason.SETTLED
-    assert {state(shop, found, name) for name in ("stock down", "mail down")} == {FaultSetState.UNDECIDED}
+    findings = driver.finish(60, every=10)
+    assert findings.ending is ExplorationEndReason.SETTLED
+    assert {state_of(shop, findings, name) for name in ("stock down", "mail down")} == {FaultSetState.UNDECIDED}
 
 
 def test_a_proxy_that_few_requests_reach_is_not_called_unused() -> None:
@@ -58,8 +58,11 @@ def test_a_proxy_that_few_requests_reach_is_not_called_unused() -> None:
             return super().answer(endpoint, faults, caches=self.requests != 5)
 
     shop = Cached({**CALLS, "stock": SimulatedDependency(needed=True, cached=1.0)}, {"GET /": (60, ["mail", "stock"])})
-    found = SearchDriver(shop.exploration(), shop).finish(30, every=5)
-    assert (found.ending, state(shop, found, "stock down")) == (ExplorationEndReason.SETTLED, FaultSetState.UNDECIDED)
+    findings = SearchDriver(shop.exploration(), shop).finish(30, every=5)
+    assert (findings.ending, state_of(shop, findings, "stock down")) == (
+        ExplorationEndReason.SETTLED,
+        FaultSetState.UNDECIDED,
+    )
 
 
 @pytest.mark.parametrize("result", [ResponseClass.SERVED, ResponseClass.FAILED])
@@ -69,67 +72,70 @@ def test_only_requests_that_get_through_show_that_the_header_is_dropped(result: 
             return ServiceResponse(result, 20, {"mail": 1})
 
     shop = Unreached({"mail": SimulatedDependency()}, {"GET /": (40, ["mail"])})
-    stage = SearchDriver(shop.exploration(), shop, passes={"mail": 0})
-    stage.run(5)
-    assert stage.findings().header_reaches_no_proxy == (result is ResponseClass.SERVED)
+    driver = SearchDriver(shop.exploration(), shop, passes={"mail": 0})
+    driver.run(5)
+    assert driver.findings().header_reaches_no_proxy == (result is ResponseClass.SERVED)
 
 
 def test_a_new_leader_keeps_the_findings_of_a_search_that_has_ended() -> None:
     shop = SimulatedShop(CALLS, {"GET /": (60, ["mail"])})
-    stage = SearchDriver(shop.exploration(), shop)
-    found = stage.finish(30, every=5)
-    assert (found.ending, state(shop, found, "mail down")) == (ExplorationEndReason.SETTLED, FaultSetState.HELD)
-    stage.elect(found)
-    stage.run(0.5)
-    assert stage.findings() == found
+    driver = SearchDriver(shop.exploration(), shop)
+    findings = driver.finish(30, every=5)
+    assert (findings.ending, state_of(shop, findings, "mail down")) == (
+        ExplorationEndReason.SETTLED,
+        FaultSetState.HELD,
+    )
+    driver.elect(findings)
+    driver.run(0.5)
+    assert driver.findings() == findings
 
 
-def test_requests_that_fail_after_their_turn_is_over_are_counted() -> None:
-    under_way = deque[tuple[NonParticipantCounts, ...]]([()] * 8)
+def test_requests_that_fail_after_a_global_fault_has_ended_are_counted() -> None:
+    in_flight = deque[tuple[NonParticipantCounts, ...]]([()] * 8)
 
     class Slow(SearchEngine):
-        """Requests without a ticket end two seconds after they have met a fault."""
+        """Delays the reports of non-participants, whose requests end two seconds after they meet a fault."""
 
-        def on_report(self, now_ms: float, node: str, seen: TrialReport) -> None:
-            under_way.append(seen.endpoints)
-            super().on_report(now_ms, node, replace(seen, endpoints=under_way.popleft()))
+        def on_report(self, now_ms: float, node: str, report: TrialReport) -> None:
+            in_flight.append(report.endpoints)
+            super().on_report(now_ms, node, replace(report, endpoints=in_flight.popleft()))
 
     shop = SimulatedShop({"redis": SimulatedDependency(needed=True)}, {"GET /": (200, ["redis"])})
     exploration = shop.exploration(["redis"], customers_share=0.05, failures_at_most=10_000)
-    stage = SearchDriver(exploration, shop, search=Slow(exploration, 0, 1))
-    stage.run(50)
-    assert stage.harmed > 500
-    assert stage.findings().failed >= 0.8 * stage.harmed
+    driver = SearchDriver(exploration, shop, search=Slow(exploration, 0, 1))
+    driver.run(50)
+    assert driver.harmed > 500
+    assert driver.findings().failed >= 0.8 * driver.harmed
 
 
-def test_a_failure_waits_for_the_note_of_a_busy_node() -> None:
-    table = TrialTracker(0, 10_000)
-    dealt = Trial(TrialPurpose.COVERAGE, (0,), node="entry")
-    number = table.register(dealt, (0,)).number
-    table.on_report(0, "busy", TrialReport())
-    assert not table.on_report(2_000, "entry", TrialReport(outcomes=(TrialOutcome(number, ResponseClass.FAILED, 5),)))
-    assert not table.on_report(2_100, "busy", TrialReport()), "that was written before the request came"
-    assert table.on_report(2_600, "busy", TrialReport(proxies=(ProxyObservation("mail", 1, 0, 0, (number,)),))) == [
-        dealt
+def test_a_failed_trial_waits_for_the_report_of_a_busy_node() -> None:
+    tracker = TrialTracker(0, 10_000)
+    trial = Trial(TrialPurpose.COVERAGE, (0,), node="entry")
+    number = tracker.register(trial, (0,)).number
+    tracker.on_report(0, "busy", TrialReport())
+    assert not tracker.on_report(2_000, "entry", TrialReport(outcomes=(TrialOutcome(number, ResponseClass.FAILED, 5),)))
+    assert not tracker.on_report(2_100, "busy", TrialReport()), "that report was written before the request arrived"
+    assert tracker.on_report(2_600, "busy", TrialReport(proxies=(ProxyObservation("mail", 1, 0, 0, (number,)),))) == [
+        trial
     ]
-    assert dealt.calls == {"mail": 1}
+    assert trial.calls == {"mail": 1}
 
 
 @pytest.mark.parametrize(("everybody", "share"), [((), 0.0), ((), 0.3), (("mail",), 0.0)])
-def test_nothing_holds_with_a_fault_that_leaves_requests_as_they_were(everybody: tuple[str, ...], share: float) -> None:
+def test_sets_with_an_ineffective_fault_stay_undecided(everybody: tuple[str, ...], share: float) -> None:
     shop = SimulatedShop(
         {"mail": SimulatedDependency(), "ads": SimulatedDependency()}, {"GET /": (60, ["mail", "ads"])}
     )
-    stage = SearchDriver(shop.exploration(everybody), shop)
+    driver = SearchDriver(shop.exploration(everybody), shop)
     (idle,) = shop.set("mail down")
-    stage.changes = lambda fault, requests: int(requests * share) if fault == idle else requests
-    for cell in stage.finish(120, every=5).cells:
+    driver.changes = lambda fault, requests: int(requests * share) if fault == idle else requests
+    for set_result in driver.finish(120, every=5).cells:
         expected = (
             (FaultSetState.UNDECIDED, UndecidedReason.NO_EFFECT)
-            if idle in cell.faults
+            if idle in set_result.faults
             else (FaultSetState.HELD, UndecidedReason.NONE)
         )
-        assert (cell.state, cell.doubt) == expected
+        assert (set_result.state, set_result.doubt) == expected
 
 
 def test_a_weak_spot_is_found_that_any_further_fault_hides() -> None:
@@ -140,24 +146,24 @@ def test_a_weak_spot_is_found_that_any_further_fault_hides() -> None:
             )
 
     shop = Hiding(dict.fromkeys("abcde", SimulatedDependency()), {"GET /": (100, list("abcde"))})
-    found = SearchDriver(shop.exploration(), shop).finish(60, every=5)
-    assert [shop.named(spot.faults) for spot in found.weak_spots] == ["a down + b down"]
+    findings = SearchDriver(shop.exploration(), shop).finish(60, every=5)
+    assert [shop.named(spot.faults) for spot in findings.weak_spots] == ["a down + b down"]
 
 
 def test_a_pair_that_only_a_third_fault_brings_together_does_not_hold() -> None:
-    """`b` is asked by `a`, and in place of `c`."""
+    """`b` is called by `a`, and is also the fallback of `c`."""
     calls = {
         "a": SimulatedDependency(inner=("b",)),
         "b": SimulatedDependency(),
         "c": SimulatedDependency(fallbacks=("b",)),
     }
     shop = SimulatedShop(calls, {"GET /": (60, ["a", "c"])})
-    found = SearchDriver(shop.exploration(), shop).finish(90, every=5)
-    assert (found.ending, state(shop, found, "a down + b down")) == (
+    findings = SearchDriver(shop.exploration(), shop).finish(90, every=5)
+    assert (findings.ending, state_of(shop, findings, "a down + b down")) == (
         ExplorationEndReason.SETTLED,
         FaultSetState.NEVER_TOGETHER,
     )
-    assert state(shop, found, "a slow + b down") is FaultSetState.HELD
+    assert state_of(shop, findings, "a slow + b down") is FaultSetState.HELD
 
 
 @pytest.mark.parametrize(("rise", "expected"), [(0.05, FaultSetState.HELD), (0.2, FaultSetState.UNDECIDED)])
@@ -165,12 +171,17 @@ def test_a_pair_that_only_a_third_fault_brings_together_does_not_hold() -> None:
 def test_more_responses_of_4xx_than_usual_do_not_hold(seed: int, rise: float, expected: FaultSetState) -> None:
     class Strict(SimulatedShop):
         def answer(self, endpoint: str, faults: FaultSet, *, caches: bool = True) -> ServiceResponse:
-            odd = self._random.random() < (rise if faults == self.set("mail down") else 0.05)
-            return ServiceResponse(ResponseClass.LOOKS_WRONG if odd else ResponseClass.SERVED, 20, {"mail": 1}, odd)
+            is_4xx = self._random.random() < (rise if faults == self.set("mail down") else 0.05)
+            return ServiceResponse(
+                ResponseClass.LOOKS_WRONG if is_4xx else ResponseClass.SERVED, 20, {"mail": 1}, is_4xx
+            )
 
     shop = Strict({"mail": SimulatedDependency()}, {"GET /": (100, ["mail"])}, seed)
-    found = SearchDriver(shop.exploration(), shop, seed).finish(60, every=5)
-    assert (state(shop, found, "mail down"), state(shop, found, "mail slow")) == (expected, FaultSetState.HELD)
+    findings = SearchDriver(shop.exploration(), shop, seed).finish(60, every=5)
+    assert (state_of(shop, findings, "mail down"), state_of(shop, findings, "mail slow")) == (
+        expected,
+        FaultSetState.HELD,
+    )
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -181,31 +192,35 @@ def test_weak_spots_behind_a_cache_are_found_and_not_called_never_together(seed:
         "mail": SimulatedDependency(),
     }
     shop = SimulatedShop(calls, {"GET /": (100, ["mail", "db"])}, seed)
-    found = SearchDriver(shop.exploration(), shop, seed).finish(40, every=10)
-    assert {state(shop, found, f"db {one} + copy {two}") for one in FAULT_KINDS for two in FAULT_KINDS} == {
-        FaultSetState.BROKEN
-    }
-    assert state(shop, found, "db down") in (FaultSetState.OPEN, FaultSetState.HELD)
+    findings = SearchDriver(shop.exploration(), shop, seed).finish(40, every=10)
+    assert {
+        state_of(shop, findings, f"db {db_kind} + copy {copy_kind}")
+        for db_kind in FAULT_KINDS
+        for copy_kind in FAULT_KINDS
+    } == {FaultSetState.BROKEN}
+    assert state_of(shop, findings, "db down") in (FaultSetState.OPEN, FaultSetState.HELD)
 
 
 def test_a_pair_behind_two_caches_is_not_called_never_together() -> None:
     shop = SimulatedShop(
         {"a": SimulatedDependency(cached=0.95), "b": SimulatedDependency(cached=0.95)}, {"GET /": (100, ["a", "b"])}, 13
     )
-    found = SearchDriver(shop.exploration(), shop, 13).finish(60, every=10)
-    assert FaultSetState.NEVER_TOGETHER not in {cell.state for cell in found.cells}
+    findings = SearchDriver(shop.exploration(), shop, 13).finish(60, every=10)
+    assert FaultSetState.NEVER_TOGETHER not in {set_result.state for set_result in findings.cells}
 
 
 @pytest.mark.parametrize("usual_ms", [10, 400])
-def test_waits_pile_up_however_slow_the_machine_is(usual_ms: float) -> None:
+def test_pool_exhaustion_is_flagged_regardless_of_the_usual_latency(usual_ms: float) -> None:
     calls = {
         "front": SimulatedDependency(ms=usual_ms, timeout_ms=usual_ms),
         "stock": SimulatedDependency(timeout_ms=400),
     }
     shop = SimulatedShop(calls, {"GET /": (20, ["front"]), "POST /buy": (20, ["front", "stock"])})
-    stage = SearchDriver(shop.exploration(), shop)
-    stage.run(10)
-    assert [shop.named((one.fault,)) for one in stage.findings().strains if one.may_exhaust_pools] == ["stock slow"]
+    driver = SearchDriver(shop.exploration(), shop)
+    driver.run(10)
+    assert [shop.named((strain.fault,)) for strain in driver.findings().strains if strain.may_exhaust_pools] == [
+        "stock slow"
+    ]
 
 
 def test_a_pair_that_gave_error_pages_is_not_called_never_together() -> None:
@@ -217,13 +232,15 @@ def test_a_pair_that_gave_error_pages_is_not_called_never_together() -> None:
 def test_a_redirect_is_right_if_requests_without_faults_get_the_same(usual: int, with_fault: int) -> None:
     class Redirecting(SimulatedShop):
         def answer(self, endpoint: str, faults: FaultSet, *, caches: bool = True) -> ServiceResponse:
-            form = with_fault if faults == self.set("mail down") else usual
-            return ServiceResponse(ResponseClass.LOOKS_WRONG if form else ResponseClass.SERVED, 20, {"mail": 1}, form)
+            response_form = with_fault if faults == self.set("mail down") else usual
+            return ServiceResponse(
+                ResponseClass.LOOKS_WRONG if response_form else ResponseClass.SERVED, 20, {"mail": 1}, response_form
+            )
 
     shop = Redirecting({"mail": SimulatedDependency()}, {"GET /": (40, ["mail"])})
-    found = SearchDriver(shop.exploration(), shop).finish(60, every=5)
-    assert [cell.doubt for cell in found.cells] == [
+    findings = SearchDriver(shop.exploration(), shop).finish(60, every=5)
+    assert [set_result.doubt for set_result in findings.cells] == [
         UndecidedReason.NONE if usual == with_fault else UndecidedReason.ERROR_TEXT,
         UndecidedReason.NONE,
     ]
-    assert state(shop, found, "mail slow") is FaultSetState.HELD
+    assert state_of(shop, findings, "mail slow") is FaultSetState.HELD

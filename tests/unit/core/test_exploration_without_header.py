@@ -1,4 +1,7 @@
-"""A search for weak spots without a header: all requests get one set after another, and the steady state decides."""
+"""Tests of an exploration without a header.
+
+Each fault set is applied to all requests in turn, and the steady state decides whether it is a weak spot.
+"""
 
 from __future__ import annotations
 
@@ -37,49 +40,52 @@ DOWN = [{"name": "down", "type": "http_error"}]
 
 
 def search(explore: dict[str, Any] | None = None, **safety: Any) -> ResolvedOrchestration:
-    said = {"entry": "shop", "proxies": ["a", "b", "c"], "identity": "none", "faults": DOWN, "durationSeconds": 10}
-    spec = {"explore": {**said, **(explore or {})}, "safety": {"failedRequestsAtMost": 100_000, **safety}}
+    defaults = {"entry": "shop", "proxies": ["a", "b", "c"], "identity": "none", "faults": DOWN, "durationSeconds": 10}
+    spec = {"explore": {**defaults, **(explore or {})}, "safety": {"failedRequestsAtMost": 100_000, **safety}}
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "x"}, "spec": spec}
     return parse_submission(document, "x.yaml")
 
 
 class Shop(StateMachineDriver):
-    """All of its 100 requests a second fail while the proxies of one of `weak` have faults, and two seconds longer."""
+    """A service that gets 100 requests per second.
 
-    def __init__(self, *weak: str, wanted: ResolvedOrchestration | None = None) -> None:
+    All requests fail while every proxy of a set in `weak` has a fault, and for two seconds afterward.
+    """
+
+    def __init__(self, *weak: str, experiment: ResolvedOrchestration | None = None) -> None:
         super().__init__(0, check_all=True)
         self.weak = weak
-        self.ill_ms = 0
+        self.failing_until_ms = 0
         self.failed = 0
         self.tried: dict[str, None] = {}
         self.sent: list[Any] = []
         for name, proxies in NODES.items():
             self.nodes[name] = SimulatedNode()
             self.must(self.registration(name, proxies=proxies))
-        self.accept("t", wanted or search())
+        self.accept("t", experiment or search())
 
-    def under(self) -> str:
-        """The proxies that have a fault now."""
+    def faulty_proxies(self) -> str:
+        """Return the names of the proxies that currently have a fault."""
         steps = self.state.tasks["t"].orchestration.steps
         active = (run for run in self.state.runs_of("t") if run.status is RunStatus.ACTIVE)
-        said = {(one.parameters["proxy"][0], run.node) for run in active for one in steps[run.id.step].faults}
-        return "".join(sorted({proxy for proxy, node in said if proxy in NODES[node]}))
+        injections = {(fault.parameters["proxy"][0], run.node) for run in active for fault in steps[run.id.step].faults}
+        return "".join(sorted({proxy for proxy, node in injections if proxy in NODES[node]}))
 
     def observe(self) -> None:
         if "t" not in self.state.tasks or self.now_ms % 1000:
             return
-        under = self.under()
-        if under and under not in self.tried:
-            assert self.now_ms > self.ill_ms, "the next set waits for the recovery"
-            self.tried[under] = None
-        if any(set(spot) <= set(under) for spot in self.weak):
-            self.ill_ms = self.now_ms + 2000
-        failed = 100 * (self.now_ms <= self.ill_ms)
+        faulty_proxies = self.faulty_proxies()
+        if faulty_proxies and faulty_proxies not in self.tried:
+            assert self.now_ms > self.failing_until_ms, "the next set waits for the recovery"
+            self.tried[faulty_proxies] = None
+        if any(set(spot) <= set(faulty_proxies) for spot in self.weak):
+            self.failing_until_ms = self.now_ms + 2000
+        failed = 100 * (self.now_ms <= self.failing_until_ms)
         self.failed += failed
         self.sent.append(self.tell("t", ProbeSource(0), 100, failed))
 
     def elect(self) -> None:
-        """Another leader, who is told all readings again. The election has ended the lease of n2."""
+        """Elect a new leader and resend all samples to it. The lease of n2 expires during the election."""
         self.term += 1
         self.services = SteadyStateEvaluator()
         self.do(c.LeaderStarted(self.term, "n3"))
@@ -93,34 +99,34 @@ class Shop(StateMachineDriver):
         assert ended.verdict == verdict, ended.reason
         return ended.explanation
 
-    def found(self) -> list[str]:
+    def weak_spots(self) -> list[str]:
         view = find_task(self.state, "t", self.now_ms)
         assert view.exploration
         assert view.findings
-        proxies = [one.proxy for one in view.exploration.candidates]
-        return ["".join(proxies[place] for place in spot.faults) for spot in view.findings.weak_spots]
+        proxies = [candidate.proxy for candidate in view.exploration.candidates]
+        return ["".join(proxies[index] for index in spot.faults) for spot in view.findings.weak_spots]
 
 
-def sets(sizes: Iterable[int]) -> list[str]:
+def proxy_sets(sizes: Iterable[int]) -> list[str]:
     return ["".join(proxies) for size in sizes for proxies in combinations("abc", size)]
 
 
 @pytest.mark.parametrize("seed", [2, 4])
-def test_it_finds_the_least_that_breaks_a_service_whenever_the_leader_is_lost(seed: int) -> None:
-    chance = random.Random(seed)
-    every = sets([1, 2, 3])
-    weak = chance.sample(every, 2)
-    shop = Shop(*weak, wanted=search({"atOnce": 3}))
-    shop.pass_time(chance.randrange(10, 35))
+def test_minimal_weak_spots_are_found_despite_a_leader_change(seed: int) -> None:
+    rng = random.Random(seed)
+    all_sets = proxy_sets([1, 2, 3])
+    weak = rng.sample(all_sets, 2)
+    shop = Shop(*weak, experiment=search({"atOnce": 3}))
+    shop.pass_time(rng.randrange(10, 35))
     shop.elect()
     shop.ending("failed")
-    needed = [one for one in every if not any(set(spot) < set(one) for spot in weak)]
+    needed = [proxy_set for proxy_set in all_sets if not any(set(spot) < set(proxy_set) for spot in weak)]
     assert list(shop.tried) == needed
-    assert shop.found() == [one for one in needed if one in weak]
+    assert shop.weak_spots() == [proxy_set for proxy_set in needed if proxy_set in weak]
 
 
 def test_its_report_has_the_counts_of_each_arm() -> None:
-    shop = Shop("bc", wanted=search({"known": [["a.down"]]}))
+    shop = Shop("bc", experiment=search({"known": [["a.down"]]}))
     assert_reason(shop.ending("failed"), WeakSpotsFound, count=1, smallest=("b down", "c down"))
     assert list(shop.tried) == ["b", "c", "bc"]
     view = find_task(shop.state, "t", shop.now_ms)
@@ -139,7 +145,7 @@ def test_it_passes_if_each_set_has_held() -> None:
 
 
 def test_a_fault_that_touches_nothing_has_not_held() -> None:
-    shop = Shop(wanted=search({"proxies": ["a", "c"]}))
+    shop = Shop(experiment=search({"proxies": ["a", "c"]}))
     for node in shop.nodes.values():
         node.touched = 0
     assert_reason(
@@ -149,28 +155,28 @@ def test_a_fault_that_touches_nothing_has_not_held() -> None:
 
 
 def test_a_service_that_breaks_under_a_fault_that_touched_nothing_has_no_weak_spot_there() -> None:
-    shop = Shop("a", wanted=search({"proxies": ["a"]}))
+    shop = Shop("a", experiment=search({"proxies": ["a"]}))
     shop.nodes["n2"].touched = 0
     shop.ending("inconclusive")
-    assert not shop.found()
+    assert not shop.weak_spots()
 
 
 def test_it_ends_amid_a_set_when_too_many_requests_have_failed() -> None:
-    shop = Shop("a", "b", wanted=search(failedRequestsAtMost=250))
+    shop = Shop("a", "b", experiment=search(failedRequestsAtMost=250))
     assert_reason(shop.ending("inconclusive"), FailureBudgetSpent)
     assert list(shop.tried) == ["a"]
     assert shop.failed <= 250 + 100 + 200, "one second more, and what the shop needs to recover"
 
 
 def test_the_deadline_is_a_normal_end() -> None:
-    wanted = search(deadlineSeconds=11)
-    assert "up to 6 sets of faults, one after another, for 10 s each" in describe_exploration_cost(wanted)
+    experiment = search(deadlineSeconds=11)
+    assert "up to 6 sets of faults, one after another, for 10 s each" in describe_exploration_cost(experiment)
     assert "about 75 s if nothing breaks, but the deadline ends the search after 11 s" in describe_exploration_cost(
-        wanted
+        experiment
     )
-    shop = Shop(wanted=wanted)
+    shop = Shop(experiment=experiment)
     shop.pass_time(11)
-    assert not shop.under()
+    assert not shop.faulty_proxies()
     deadline = SearchOutOfTime(samples_customers=False)
     assert_reason(shop.ending("inconclusive"), SetsUndecided, count=4, total=4, example=("a down",), obstacle=deadline)
     assert shop.result("t").status == "completed"
@@ -179,5 +185,5 @@ def test_the_deadline_is_a_normal_end() -> None:
 def test_a_preview_has_each_set_on_the_nodes_that_have_its_proxies() -> None:
     shop = Shop()
     steps = dry_run(shop.state, search({"proxies": ["a", "c"]}), shop.now_ms).steps
-    found = {step.name: [run.node for run in step.runs] for step in steps}
-    assert found == {"a down": ["n2"], "c down": ["n3"], "a down + c down": ["n2", "n3"]}
+    nodes_by_step = {step.name: [run.node for run in step.runs] for step in steps}
+    assert nodes_by_step == {"a down": ["n2"], "c down": ["n3"], "a down + c down": ["n2", "n3"]}
