@@ -1,4 +1,4 @@
-"""A peer as its own observer sees it, with the probes that it asks and the loads that it sends."""
+"""A simulated peer, which runs probes and loads and passes their results to the real sample reporter."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
-from tests.verdicts.services import FINE, Answer, Caller, Calls, Life, Service
+from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD
 
 if TYPE_CHECKING:
     from tests.verdicts.play import Cluster
 
-_CALM = HealthReading()
-_NOTHING = AnalystReport()
+_EMPTY_HEALTH = HealthReading()
+_EMPTY_ANALYSIS = AnalystReport()
 
 
 class Peer:
-    """Made for one start of a peer."""
+    """A single incarnation of a peer. It also serves as the context of its `SampleReporter`."""
 
     def __init__(self, cluster: Cluster, name: str, incarnation: int) -> None:
         self._cluster = cluster
@@ -38,34 +38,34 @@ class Peer:
         self.clock = SimpleNamespace(wall=lambda: self._now / 1000, boot=lambda: self._now / 1000)
         self.log = SimpleNamespace(on_applied=self._on_applied, on_change=lambda _: None, status=self._status)
         self.bus = SimpleNamespace(register=self._register, send=self._send)
-        self.called = ProxyUsageTracker(self._tell_called)
-        self.look: Callable[[], None]
-        """To be called after each command."""
-        self._asked: dict[str, tuple[ResolvedProbe, Calls]] = {}
-        self._loads: dict[str, tuple[Calls, list[Answer]]] = {}
+        self.proxy_usage = ProxyUsageTracker(self._report_used_proxies)
+        self.on_command_applied: Callable[[], None]
+        """The callback to invoke after each applied command."""
+        self._probes: dict[str, tuple[ResolvedProbe, RequestStream]] = {}
+        self._loads: dict[str, tuple[RequestStream, list[Response]]] = {}
         self._acknowledged: SampleAck | None = None
-        me: Any = self
-        self._observer = SampleReporter(
-            me,
-            set_probes=self._ask,
-            set_loads=self._load,
-            latest_health=lambda: _CALM,
-            latest_analysis=lambda: _NOTHING,
+        context: Any = self
+        self._reporter = SampleReporter(
+            context,
+            set_probes=self._set_probes,
+            set_loads=self._set_loads,
+            latest_health=lambda: _EMPTY_HEALTH,
+            latest_analysis=lambda: _EMPTY_ANALYSIS,
         )
 
     @property
     def state(self) -> Any:
-        """What is replicated."""
+        """The replicated state."""
         return self._cluster.state
 
-    def _on_applied(self, look: Callable[[], None]) -> None:
-        self.look = look
+    def _on_applied(self, on_command_applied: Callable[[], None]) -> None:
+        self.on_command_applied = on_command_applied
 
     def _status(self) -> Any:
         return SimpleNamespace(leader=self._cluster.leader or None, term=self._cluster.term)
 
-    def _register(self, _kind: object, heard: Callable[[str, SampleAck], None]) -> None:
-        self._heard = heard
+    def _register(self, _kind: object, on_ack: Callable[[str, SampleAck], None]) -> None:
+        self._on_ack = on_ack
 
     def _send(self, _leader: str, message: SampleBatch) -> bool:
         cluster = self._cluster
@@ -75,80 +75,86 @@ class Peer:
         )
         return True
 
-    def tell(self) -> None:
-        """The leader hears what is new."""
+    def send_samples(self) -> None:
+        """Send the new samples to the leader, and deliver its acknowledgment."""
         self._acknowledged = None
-        self._observer._send()
+        self._reporter._send()
         if self._acknowledged:
-            self._heard(self._cluster.leader, self._acknowledged)
+            self._on_ack(self._cluster.leader, self._acknowledged)
 
-    def _tell_called(self) -> None:
+    def _report_used_proxies(self) -> None:
         proxies = list(self.state.nodes[self.name].proxies)
-        self._cluster.must(UpdateProxies(self.name, self.incarnation, proxies, self.called.names))
+        self._cluster.must(UpdateProxies(self.name, self.incarnation, proxies, self.proxy_usage.names))
 
-    # ---- what it asks
+    # ---- probes and loads
 
-    def _ask(self, probes: Mapping[str, ResolvedProbe]) -> None:
-        self._asked = {key: self._asked.get(key) or (probe, self._question(probe)) for key, probe in probes.items()}
+    def _set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
+        self._probes = {
+            key: self._probes.get(key) or (probe, self._probe_requests(probe)) for key, probe in probes.items()
+        }
 
-    def _question(self, probe: ResolvedProbe) -> Calls:
+    def _probe_requests(self, probe: ResolvedProbe) -> RequestStream:
         caller = Caller(int(1000 * probe.timeout_seconds), int(1000 * probe.interval_seconds), waits=True)
-        life = self._cluster.life if probe.type == "http" else Life(Service())  # that of the monitoring
-        return Calls(life, [caller], self._cluster.now_ms + 137, self._cluster.chance)
+        # The monitoring system is a separate, healthy service.
+        service_state = self._cluster.service_state if probe.type == "http" else ServiceState(Service())
+        return RequestStream(service_state, [caller], self._cluster.now_ms + 137, self._cluster.rng)
 
-    def _load(self, loads: Mapping[str, ResolvedLoad]) -> None:
-        self._loads = {key: self._loads.get(key) or (self._users(load), []) for key, load in loads.items()}
+    def _set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
+        self._loads = {key: self._loads.get(key) or (self._load_requests(load), []) for key, load in loads.items()}
 
-    def _users(self, load: ResolvedLoad) -> Calls:
+    def _load_requests(self, load: ResolvedLoad) -> RequestStream:
         caller = Caller(int(1000 * load.parameters.timeout_seconds), int(1000 / load.parameters.requests_per_second))
-        return Calls(self._cluster.life, [caller], self._cluster.now_ms + 71, self._cluster.chance)
+        return RequestStream(self._cluster.service_state, [caller], self._cluster.now_ms + 71, self._cluster.rng)
 
-    def live(self, now: int) -> None:
-        """The moment that ends now."""
-        answers = self._cluster.truth.answers
-        for key, (probe, calls) in list(self._asked.items()):
-            for answer in calls.live(now):
-                self._now, found = answer.end, self._found(probe, answer)
-                if found != "unknown":
-                    status = 200 * (found == "ok")
-                    answers[int(key.rpartition("/")[2])].append(answer._replace(status=status, by=self.name))
-                self._observer.on_probe_result(key, FAILURE_BY_OUTCOME[found], answer.end - answer.begin)
+    def advance(self, now: int) -> None:
+        """Simulate the tick that ends at `now`."""
+        responses = self._cluster.truth.responses
+        for key, (probe, stream) in list(self._probes.items()):
+            for response in stream.advance(now):
+                self._now = response.end
+                outcome = self._probe_outcome(probe, response)
+                if outcome != "unknown":
+                    status = 200 * (outcome == "ok")
+                    responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
+                self._reporter.on_probe_result(key, FAILURE_BY_OUTCOME[outcome], response.end - response.begin)
         self._now = now
-        for calls, ended in self._loads.values():
-            new = calls.live(now)
+        for stream, ended in self._loads.values():
+            new = stream.advance(now)
             ended += new
-            answers[LOAD] += [one._replace(by=self.name) for one in new]
+            responses[LOAD] += [load_response._replace(by=self.name) for load_response in new]
 
-    def _found(self, probe: ResolvedProbe, answer: Answer) -> str:
+    def _probe_outcome(self, probe: ResolvedProbe, response: Response) -> str:
         if probe.type == "http":
-            fast = answer.end - answer.begin < probe.expect.get("belowMs", 1e9)
-            return "ok" if answer.status == 200 and fast else "bad"
-        if self._cluster.blind(answer.begin):
+            fast = response.end - response.begin < probe.expect.get("belowMs", 1e9)
+            return "ok" if response.status == 200 and fast else "bad"
+        if self._cluster.is_monitoring_down(response.begin):
             return "unknown"
-        return "ok" if self._cluster.life.state == FINE else "bad"
+        return "ok" if self._cluster.service_state.state == HEALTHY else "bad"
 
-    def second(self, cell: TrafficBucket) -> None:
-        """A second of its proxies' traffic ends, and one of its loads."""
-        self._observer.on_bucket(cell.encode())
-        self.called.on_bucket(cell.encode())
-        for key, (calls, ended) in list(self._loads.items()):
-            seen = totals(ended, calls, self._now)
+    def on_bucket(self, bucket: TrafficBucket) -> None:
+        """Report one second of traffic of the peer's proxies and loads."""
+        self._reporter.on_bucket(bucket.encode())
+        self.proxy_usage.on_bucket(bucket.encode())
+        for key, (stream, ended) in list(self._loads.items()):
+            load_totals = request_totals(ended, stream, self._now)
             endpoint = endpoint_of_load("users")
             ended.clear()
-            counts = {"type": {OF_LOAD: seen[:2]}, "endpoint": {endpoint: seen[:2]}}
-            sent = TrafficBucket(cell.at, counts=counts, latencies={endpoint: seen.latencies}, waiting=seen.waiting)
-            self._observer.on_load_bucket(key, sent.encode())
+            counts = {"type": {OF_LOAD: load_totals[:2]}, "endpoint": {endpoint: load_totals[:2]}}
+            load_bucket = TrafficBucket(
+                bucket.at, counts=counts, latencies={endpoint: load_totals.latencies}, waiting=load_totals.waiting
+            )
+            self._reporter.on_load_bucket(key, load_bucket.encode())
 
 
-def totals(ended: list[Answer], calls: Calls, now: int) -> RequestTotals:
-    """What a second of requests looks like to whoever counts them."""
+def request_totals(ended: list[Response], stream: RequestStream, now: int) -> RequestTotals:
+    """Return the totals of one second of requests, as a proxy or load would count them."""
     latencies = LogHistogram()
-    for answer in ended:
-        if answer.status:
-            latencies.add(answer.end - answer.begin)
+    for response in ended:
+        if response.status:
+            latencies.add(response.end - response.begin)
     return RequestTotals(
         len(ended),
-        sum(answer.status != 200 for answer in ended),
+        sum(response.status != 200 for response in ended),
         latencies,
-        PendingRequests.from_ages(calls.waiting(now)),
+        PendingRequests.from_ages(stream.waiting(now)),
     )

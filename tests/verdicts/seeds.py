@@ -1,4 +1,4 @@
-"""One seed: its situation, what came of it, and whether the verdict was right."""
+"""The evaluation of one seed: its situation is simulated, and the verdict is compared with the oracle's."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from tests.support.reasons import reasons_of_type
-from tests.verdicts.drawing import drawn
-from tests.verdicts.oracle import Right, right
-from tests.verdicts.play import played
+from tests.verdicts.drawing import generate_situation
+from tests.verdicts.oracle import Expectation, expected_verdicts
+from tests.verdicts.play import simulate
 from tests.verdicts.truth import Truth
 
 
 class Outcome(NamedTuple):
-    """Of an experiment."""
+    """The verdict of an experiment, together with the oracle's expectation."""
 
     seed: int
-    right: Right
+    expectation: Expectation
     verdict: str
     explanation: Explanation
     cpu: float = 0
-    """Seconds."""
+    """The CPU time of the simulation, in seconds."""
 
     @property
     def wrong(self) -> bool:
-        """Whether the verdict is."""
-        return self.verdict not in self.right.verdicts
+        """Whether the oracle rejects the verdict."""
+        return self.verdict not in self.expectation.verdicts
 
     @property
     def reason(self) -> str:
@@ -38,21 +38,21 @@ class Outcome(NamedTuple):
 
     @property
     def kind(self) -> tuple[str, str, str]:
-        """The truth, the verdict and the codes within the main reason, which errors of one kind have in common."""
+        """A key that groups similar errors: the truth, the verdict, and the codes within the main reason."""
         nested = reasons_of_type(self.explanation.reasons[:1], BaseReason)
-        return self.right.truth, self.verdict, " ".join(reason.code for reason in nested)
+        return self.expectation.truth, self.verdict, " ".join(reason.code for reason in nested)
 
 
 def outcome_of(truth: Truth, seed: int = 0, cpu: float = 0) -> Outcome:
-    """What the oracle says."""
-    return Outcome(seed, right(truth), truth.verdict, truth.explanation, cpu)
+    """Pair the verdict of a simulation with the oracle's expectation."""
+    return Outcome(seed, expected_verdicts(truth), truth.verdict, truth.explanation, cpu)
 
 
-def judged(seed: int, leader_killed: str = "") -> Outcome | None:
-    """Play a seed. None if the product refuses such an experiment."""
+def evaluate_seed(seed: int, leader_killed: str = "") -> Outcome | None:
+    """Simulate and evaluate a seed. Return None if raftchaos refuses the generated experiment."""
     began = time.process_time()
     try:
-        truth = played(drawn(seed, leader_killed), seed)
+        truth = simulate(generate_situation(seed, leader_killed), seed)
     except InvalidDocument:
         return None
     return outcome_of(truth, seed, time.process_time() - began)

@@ -1,4 +1,4 @@
-"""A service under faults and its clients, in virtual time. Nothing here knows how verdicts are made."""
+"""A simulated service under faults, and its clients. This module knows nothing about verdicts."""
 
 from __future__ import annotations
 
@@ -7,211 +7,222 @@ from heapq import heappop, heappush
 from random import Random
 from typing import NamedTuple
 
-MOMENT = 500
-"""Milliseconds in which nothing changes but requests."""
-FINE = "fine"
+TICK_MS = 500
+"""The time step of the simulation. The state of the service is constant within a tick."""
+HEALTHY = "fine"
 SLOW = "slow"
 ERRORS = "errors"
-AWAY = "away"
+DOWN = "away"
 HANGS = "hangs"
 CRASHED = "crashed"
-"""How a service is: it answers; late; a share of the requests with an error; none; only once it has woken up; its
-process is gone, so it calls nobody either."""
-EVER = 1e9
-"""Seconds."""
-USUAL = 20
-"""Milliseconds that an answer takes."""
+"""The states of a service.
+
+A HEALTHY service responds normally, a SLOW one responds late, and one with ERRORS fails a share of the requests. A
+service that is DOWN fails every request, and one that HANGS responds only after it resumes. A CRASHED service has no
+process, so it does not call its dependency either.
+"""
+FOREVER_SECONDS = 1e9
+"""A duration that outlasts any experiment."""
+USUAL_LATENCY_MS = 20
+"""The response time of a healthy service."""
 
 
 @dataclass(frozen=True)
 class Service:
-    """What faults do to a service. By default nothing. Times are in seconds."""
+    """The reaction of a service to faults. By default it has none. Times are in seconds."""
 
-    under: str = FINE
-    """How it is under a fault that hurts,"""
+    under: str = HEALTHY
+    """The state under a harmful fault."""
     begins: float = 0
-    """from this long after its begin on,"""
-    lasts: float = EVER
-    """and for so long, though the fault goes on."""
+    """The time from the start of the fault until that state begins."""
+    lasts: float = FOREVER_SECONDS
+    """The duration of that state, even if the fault lasts longer."""
     gone: float = 0
-    """If given: each time for so long, and then"""
+    """If nonzero, the state is periodic, and this is the unhealthy part of each period."""
     back: float = 0
-    """it is fine for so long."""
-    after: str = FINE
-    """How it is once the fault is off,"""
+    """The healthy part of each period."""
+    after: str = HEALTHY
+    """The state after the fault has ended."""
     after_begins: float = 0
-    after_lasts: float = EVER
-    before: str = FINE
-    """How it is all the time, whatever happens, unless it is fine; with `gone`, at the end of each period."""
+    after_lasts: float = FOREVER_SECONDS
+    before: str = HEALTHY
+    """Unless healthy, the state regardless of any fault. With `gone`, it applies at the end of each period."""
     share: float = 1.0
-    """Of the requests that get an error."""
+    """The share of requests that fail in the state ERRORS."""
     noise: float = 0
-    """The same while it is fine: no service is perfect."""
+    """The share of requests that fail while the service is healthy."""
     slow_ms: float = 3000
     limit_ms: float = 1000
-    """It survives a dependency that is slower by less than this,"""
+    """The service tolerates an added latency of its dependency below this limit."""
     limit_nodes: int = 1
-    """and any fault on fewer nodes."""
+    """The service tolerates any fault on fewer nodes than this."""
     breaker: float = 0
-    """Seconds of a fault after which it stops to call its dependency; 0: never."""
+    """The duration of a fault after which the service stops calling its dependency, or 0 for never."""
 
 
-class Life:
-    """A service in an experiment."""
+class ServiceState:
+    """The changing state of a service during an experiment."""
 
     def __init__(self, service: Service) -> None:
         self.service = service
         self.state = service.before
-        self.hurt_for = 0
-        """Milliseconds for which a fault has hurt it."""
-        self._off_for = -1  # milliseconds since the last one that did; -1: none has
-        self._age = 0.0  # seconds
+        self.hurt_for_ms = 0
+        """The time for which the current fault has hurt the service."""
+        self._off_for_ms = -1  # The time since the last harmful fault, or -1 if there was none.
+        self._age_seconds = 0.0
         self.calls = 0
-        """How often it has called its dependency in this moment."""
+        """The number of calls to the dependency in the current tick."""
 
-    def live(self, hurts: bool) -> str:
-        """Another moment, in which a fault hurts it or not; returns how it is."""
-        if not hurts and (self.hurt_for or self._off_for >= 0):
-            self._off_for += MOMENT if self._off_for >= 0 else 1
-        self._off_for = -1 if hurts else self._off_for
+    def advance(self, hurts: bool) -> str:
+        """Advance by one tick, in which a fault may hurt the service, and return the new state."""
+        if not hurts and (self.hurt_for_ms or self._off_for_ms >= 0):
+            self._off_for_ms += TICK_MS if self._off_for_ms >= 0 else 1
+        self._off_for_ms = -1 if hurts else self._off_for_ms
         before = self.state
-        self.state = self._now(hurts)
-        self.hurt_for = self.hurt_for + MOMENT if hurts else 0
-        self.calls = int(self.state == CRASHED != before)  # it died of one
+        self.state = self._next_state(hurts)
+        self.hurt_for_ms = self.hurt_for_ms + TICK_MS if hurts else 0
+        self.calls = int(self.state == CRASHED != before)  # A crash is caused by one last call.
         return self.state
 
-    def _now(self, hurts: bool) -> str:
-        one = self.service
-        if one.before != FINE:
-            self._age += MOMENT / 1000
-            return FINE if one.gone and self._age % (one.gone + one.back) < one.back else one.before
+    def _next_state(self, hurts: bool) -> str:
+        service = self.service
+        if service.before != HEALTHY:
+            self._age_seconds += TICK_MS / 1000
+            return (
+                HEALTHY
+                if service.gone and self._age_seconds % (service.gone + service.back) < service.back
+                else service.before
+            )
         if hurts:
-            since = self.hurt_for / 1000 - one.begins
-            away = not one.gone or since % (one.gone + one.back) < one.gone
-            return one.under if 0 <= since < one.lasts and away else FINE
-        since = self._off_for / 1000 - one.after_begins
-        return one.after if self._off_for >= 0 and 0 <= since < one.after_lasts else FINE
+            since = self.hurt_for_ms / 1000 - service.begins
+            away = not service.gone or since % (service.gone + service.back) < service.gone
+            return service.under if 0 <= since < service.lasts and away else HEALTHY
+        since = self._off_for_ms / 1000 - service.after_begins
+        return service.after if self._off_for_ms >= 0 and 0 <= since < service.after_lasts else HEALTHY
 
     @property
-    def opened(self) -> bool:
+    def breaker_opened(self) -> bool:
         """Whether its circuit breaker is open."""
-        return 0 < 1000 * self.service.breaker <= self.hurt_for
+        return 0 < 1000 * self.service.breaker <= self.hurt_for_ms
 
 
 @dataclass(frozen=True)
 class Clients:
-    """Who uses a service."""
+    """The clients of a service."""
 
     rate: float = 10
-    """Requests a second, whether it answers or not;"""
+    """The requests per second of an open workload, which are sent whether or not the service responds."""
     workers: int = 0
-    """or so many clients with kept connections that send the next one a second after the last has ended."""
-    patience: float = 5
-    """Seconds until they give up."""
+    """If nonzero, the number of closed-loop clients that replace the open workload.
+
+    Each keeps its connection, and sends its next request one second after the previous one has ended.
+    """
+    timeout: float = 5
+    """The seconds after which a client gives up on a request."""
     retries: int = 0
     polls: int = 0
-    """Clients whose every request has its answer only after 20 s, as it should be."""
+    """The number of long-polling clients, whose requests normally take 20 s."""
 
     def callers(self) -> list[Caller]:
-        """All of them."""
-        patience = int(1000 * self.patience)
-        polls = [Caller(60_000, waits=True, takes=20_000)] * self.polls
+        """Return a caller for each client."""
+        timeout = int(1000 * self.timeout)
+        polls = [Caller(60_000, waits=True, latency_ms=20_000)] * self.polls
         if self.workers:
-            return polls + [Caller(patience, waits=True, pause=1000, tries=self.retries)] * self.workers
-        return [*polls, Caller(patience, every=int(1000 / self.rate), tries=self.retries)]
+            return polls + [Caller(timeout, waits=True, pause=1000, retries=self.retries)] * self.workers
+        return [*polls, Caller(timeout, every=int(1000 / self.rate), retries=self.retries)]
 
 
 class Caller(NamedTuple):
-    """Somebody who sends one request after another; times in ms."""
+    """A sender of consecutive requests. Times are in milliseconds."""
 
-    patience: int
+    timeout: int
     every: int = 0
-    """From the begin of one to that of the next."""
+    """The time from the start of one request to the start of the next."""
     waits: bool = False
-    """Only if the last one has ended,"""
+    """Whether the next request waits until the previous one has ended."""
     pause: int = 0
-    """and then so long."""
-    tries: int = 0
-    """How often more, if one fails."""
-    takes: int = USUAL
+    """The additional delay after the previous request has ended."""
+    retries: int = 0
+    """The number of times that a failed request is retried."""
+    latency_ms: int = USUAL_LATENCY_MS
 
 
-class Answer(NamedTuple):
-    """How a request went; times in ms, status 0 if there was no answer."""
+class Response(NamedTuple):
+    """The result of a request. Times are in milliseconds, and the status is 0 if there was no response."""
 
     begin: int
     end: int
     status: int
     by: str = ""
-    """Which node has seen it."""
+    """The node that observed the response."""
 
 
 class Request(NamedTuple):
-    """One that has no answer yet."""
+    """A request that has no response yet."""
 
     begin: int
     caller: int
-    """Its number."""
-    tries: int
-    """How often it will be tried again."""
+    """The index of the caller."""
+    retries: int
+    """The number of retries that are left."""
 
 
-class Calls:
-    """All requests that come one way."""
+class RequestStream:
+    """The requests of one source: the clients, a load or a probe."""
 
-    def __init__(self, life: Life, callers: list[Caller], now: int, chance: Random) -> None:
-        self._life = life
+    def __init__(self, service_state: ServiceState, callers: list[Caller], now: int, rng: Random) -> None:
+        self._service_state = service_state
         self._callers = callers
-        self._chance = chance
-        self._due = [Request(now + 37 * place, place, one.tries) for place, one in enumerate(callers)]
-        self._open: list[tuple[Request, Answer | None]] = []
+        self._rng = rng
+        self._due = [Request(now + 37 * index, index, caller.retries) for index, caller in enumerate(callers)]
+        self._open: list[tuple[Request, Response | None]] = []
 
-    def live(self, now: int) -> list[Answer]:
-        """The moment that ends now; returns what has ended in it."""
-        ended: list[Answer] = []
+    def advance(self, now: int) -> list[Response]:
+        """Simulate the tick that ends at `now`, and return the responses that arrived in it."""
+        ended: list[Response] = []
         before = self._open
         self._open = []
-        for request, answer in before:
-            self._go_on(request, answer or self._answer(request, now), now, ended)
+        for request, response in before:
+            self._complete_or_keep(request, response or self._respond(request, now), now, ended)
         while self._due and self._due[0].begin < now:
             request = heappop(self._due)
             caller = self._callers[request.caller]
-            self._life.calls += self._life.state != CRASHED
-            if not caller.waits and request.tries == caller.tries:
+            self._service_state.calls += self._service_state.state != CRASHED
+            if not caller.waits and request.retries == caller.retries:
                 heappush(self._due, request._replace(begin=request.begin + caller.every))
-            self._go_on(request, self._answer(request, now), now, ended)
+            self._complete_or_keep(request, self._respond(request, now), now, ended)
         return ended
 
-    def _answer(self, request: Request, now: int) -> Answer | None:
-        """What the service says, as it is in this moment; None if it does not answer yet."""
+    def _respond(self, request: Request, now: int) -> Response | None:
+        """Return the response of the service in its current state, or None if it does not respond yet."""
         begin = request.begin
-        life = self._life
+        service_state = self._service_state
         caller = self._callers[request.caller]
-        at = max(begin, now - MOMENT)
-        late = begin + caller.patience
-        if life.state in (AWAY, CRASHED):
-            return Answer(begin, at + 2, 0)
-        share = {ERRORS: life.service.share, FINE: life.service.noise}.get(life.state, 0)
-        if share and self._chance.random() < share:
-            return Answer(begin, at + 2, 503)
-        if life.state == HANGS:
-            return Answer(begin, late, 0) if late <= now else None
-        end = at + max(caller.takes, int(life.service.slow_ms) if life.state == SLOW else 0)
-        return Answer(begin, end, 200) if end <= late else Answer(begin, late, 0)
+        at = max(begin, now - TICK_MS)
+        deadline = begin + caller.timeout
+        if service_state.state in (DOWN, CRASHED):
+            return Response(begin, at + 2, 0)
+        share = {ERRORS: service_state.service.share, HEALTHY: service_state.service.noise}.get(service_state.state, 0)
+        if share and self._rng.random() < share:
+            return Response(begin, at + 2, 503)
+        if service_state.state == HANGS:
+            return Response(begin, deadline, 0) if deadline <= now else None
+        end = at + max(caller.latency_ms, int(service_state.service.slow_ms) if service_state.state == SLOW else 0)
+        return Response(begin, end, 200) if end <= deadline else Response(begin, deadline, 0)
 
-    def _go_on(self, request: Request, answer: Answer | None, now: int, ended: list[Answer]) -> None:
-        """If the answer has come, its caller may send something again."""
-        if answer is None or answer.end > now:
-            self._open.append((request, answer))
+    def _complete_or_keep(self, request: Request, response: Response | None, now: int, ended: list[Response]) -> None:
+        """Keep a request open until its response arrives, and then schedule the caller's next request."""
+        if response is None or response.end > now:
+            self._open.append((request, response))
             return
-        ended.append(answer)
+        ended.append(response)
         caller = self._callers[request.caller]
-        if answer.status != 200 and request.tries:
-            heappush(self._due, Request(answer.end + 100, request.caller, request.tries - 1))
+        if response.status != 200 and request.retries:
+            heappush(self._due, Request(response.end + 100, request.caller, request.retries - 1))
         elif caller.waits:
-            begin = max(answer.begin + caller.every, answer.end + caller.pause)
-            heappush(self._due, Request(begin, request.caller, caller.tries))
+            begin = max(response.begin + caller.every, response.end + caller.pause)
+            heappush(self._due, Request(begin, request.caller, caller.retries))
 
     def waiting(self, now: int) -> list[float]:
-        """For how many seconds each request has waited that has no answer."""
+        """Return the age of each pending request in seconds."""
         return [(now - request.begin) / 1000 for request, _ in self._open]

@@ -1,4 +1,4 @@
-"""The verdicts of known situations, and of some generated ones, are right."""
+"""Tests that the regression cases and a range of generated situations get the right verdicts."""
 
 from __future__ import annotations
 
@@ -6,45 +6,45 @@ import pytest
 
 from raftchaos.model.reasons.observations import AnswersMissing
 from tests.support.reasons import about_seconds, reasons_of_type
-from tests.verdicts.known import BY_CHANCE, KNOWN, OPEN, OPEN_SEEDS
-from tests.verdicts.oracle import right
-from tests.verdicts.play import played
-from tests.verdicts.seeds import judged
+from tests.verdicts.known import OPEN, OPEN_SEEDS, REGRESSIONS, SEED_REGRESSIONS
+from tests.verdicts.oracle import expected_verdicts
+from tests.verdicts.play import simulate
+from tests.verdicts.seeds import evaluate_seed
 
-wrong_today = pytest.mark.xfail(strict=True, reason="the product judges it wrongly")
+known_bug = pytest.mark.xfail(strict=True, reason="the product judges it wrongly")
 
 
-@pytest.mark.parametrize("name", [pytest.param(one, marks=wrong_today if one in OPEN else ()) for one in KNOWN])
-def test_known(name: str) -> None:
-    situation, *verdicts = KNOWN[name]
-    truth = played(situation)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=known_bug if name in OPEN else ()) for name in REGRESSIONS])
+def test_a_regression_case_gets_a_right_verdict(name: str) -> None:
+    situation, *verdicts = REGRESSIONS[name]
+    truth = simulate(situation)
     assert truth.verdict in verdicts, truth.reason
 
 
-@pytest.mark.parametrize("name", KNOWN)
-def test_the_oracle_knows_what_is_right(name: str) -> None:
-    situation, *verdicts = KNOWN[name]
-    assert right(played(situation)).verdicts == set(verdicts)
+@pytest.mark.parametrize("name", REGRESSIONS)
+def test_the_oracle_agrees_with_a_regression_case(name: str) -> None:
+    situation, *verdicts = REGRESSIONS[name]
+    assert expected_verdicts(simulate(situation)).verdicts == set(verdicts)
 
 
-@pytest.mark.parametrize("name", BY_CHANCE)
-def test_known_by_its_seed(name: str) -> None:
-    seed, truth = BY_CHANCE[name]
-    found = judged(seed)
-    assert found is not None
-    assert found.right.truth.startswith(truth), "the seed draws another situation now"
-    assert not found.wrong, found.reason
+@pytest.mark.parametrize("name", SEED_REGRESSIONS)
+def test_a_regression_seed_gets_a_right_verdict(name: str) -> None:
+    seed, truth = SEED_REGRESSIONS[name]
+    outcome = evaluate_seed(seed)
+    assert outcome is not None
+    assert outcome.expectation.truth.startswith(truth), "the seed draws another situation now"
+    assert not outcome.wrong, outcome.reason
 
 
 def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
-    found = judged(9607644)
-    assert found is not None
-    (missing,) = reasons_of_type(found.explanation, AnswersMissing)
+    outcome = evaluate_seed(9607644)
+    assert outcome is not None
+    (missing,) = reasons_of_type(outcome.explanation, AnswersMissing)
     assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)
 
 
 @pytest.mark.parametrize("first", range(1, 161, 40))
-def test_generated(first: int) -> None:
-    found = [one for seed in range(first, first + 40) if (one := judged(seed))]
-    assert [one for one in found if one.wrong != (one.seed in OPEN_SEEDS)] == []
-    assert sum(len(one.right.verdicts) > 1 for one in found) <= 8, "the oracle accepts too much"
+def test_generated_situations_get_right_verdicts(first: int) -> None:
+    outcomes = [outcome for seed in range(first, first + 40) if (outcome := evaluate_seed(seed))]
+    assert [outcome for outcome in outcomes if outcome.wrong != (outcome.seed in OPEN_SEEDS)] == []
+    assert sum(len(outcome.expectation.verdicts) > 1 for outcome in outcomes) <= 8, "the oracle accepts too much"

@@ -1,4 +1,4 @@
-"""What really happened in an experiment, and what each of its probes could see."""
+"""The ground truth of an experiment: what really happened, and what each probe could observe."""
 
 from __future__ import annotations
 
@@ -8,52 +8,52 @@ from typing import NamedTuple
 
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
-from tests.verdicts.services import Answer
+from tests.verdicts.services import Response
 from tests.verdicts.situations import LOAD, PROXY, Situation
 
-Place = tuple[int, int]
-"""A step: the iteration, from 1, and its number, from 0."""
+StepKey = tuple[int, int]
+"""The iteration of a step, starting at 1, and its index, starting at 0."""
 
 
-class Moment(NamedTuple):
-    """Half a second."""
+class Tick(NamedTuple):
+    """The state of the simulation during half a second."""
 
     at: int
-    """When it began, ms."""
+    """The start time in milliseconds."""
     state: str
-    """How the service was."""
-    active: frozenset[Place]
-    """The steps whose faults were on, pulses considered."""
-    alone: bool
-    """Whether only somebody else's faults can have hurt the service."""
-    beside: bool
-    """Whether somebody else's fault was on."""
-    turn: str = ""
-    """The node that has the faults, if one after another runs the steps."""
-    running: frozenset[Place] = frozenset()
-    """The steps that had begun and not ended, also between their pulses."""
+    """The state of the service."""
+    active: frozenset[StepKey]
+    """The steps whose faults were active, excluding those between two pulses."""
+    only_other_faults: bool
+    """Whether only another experiment's faults can have hurt the service."""
+    other_fault_active: bool
+    """Whether another experiment's fault was active."""
+    sequential_node: str = ""
+    """The node that has the faults in sequential mode."""
+    running: frozenset[StepKey] = frozenset()
+    """The steps that had begun and not ended, including those between two pulses."""
 
 
 @dataclass
 class Truth:
-    """All of it, from the submission on, and the verdict."""
+    """The record of an experiment from its submission on, and its verdict."""
 
     situation: Situation
-    moments: list[Moment] = field(default_factory=list)
-    answers: dict[str | int, list[Answer]] = field(default_factory=lambda: defaultdict(list))
-    """To the clients (PROXY), to the load (LOAD), and to each probe that asks for itself, by its number."""
-    met: dict[tuple[Place, str], int] = field(default_factory=lambda: defaultdict(int))
-    """How many calls of the service the faults of a step met on a node."""
-    lasted: dict[tuple[Place, str], float] = field(default_factory=lambda: defaultdict(float))
-    """For how many seconds a step was active on a node."""
-    cut: dict[Place, list[Moment]] = field(default_factory=dict)
-    """The rest of a step that was ended early, as it would have been."""
-    values: dict[int, float] = field(default_factory=dict)
-    """Of the stages of a search, by the number of the step."""
-    opened: bool = False
+    ticks: list[Tick] = field(default_factory=list)
+    responses: dict[str | int, list[Response]] = field(default_factory=lambda: defaultdict(list))
+    """The responses to the clients (PROXY), to the load (LOAD), and to each polling probe (by its index)."""
+    affected_calls: dict[tuple[StepKey, str], int] = field(default_factory=lambda: defaultdict(int))
+    """The number of the service's calls that a step's faults affected, by step and node."""
+    active_seconds: dict[tuple[StepKey, str], float] = field(default_factory=lambda: defaultdict(float))
+    """The time for which a step was active, by step and node."""
+    cut: dict[StepKey, list[Tick]] = field(default_factory=dict)
+    """The ticks that would have followed in each step that was ended early."""
+    stage_values: dict[int, float] = field(default_factory=dict)
+    """The strength of each stage of a bisection, by step index."""
+    breaker_opened: bool = False
     """Whether the service's circuit breaker was open."""
-    lost: bool = False
-    """Whether a new leader could not hear all answers, because the peer that had them was gone."""
+    samples_lost: bool = False
+    """Whether a new leader missed some responses because the peer that had them was dead."""
     verdict: str = ""
     explanation: Explanation = field(default_factory=Explanation)
 
@@ -62,7 +62,7 @@ class Truth:
         """The explanation of the verdict in one line."""
         return describe_explanation(self.explanation)
 
-    def seen(self, place: int) -> list[Answer]:
-        """The answers that a probe could judge by."""
-        asks = self.situation.probes[place].asks
-        return self.answers[asks if asks in (PROXY, LOAD) else place]
+    def seen(self, probe_index: int) -> list[Response]:
+        """Return the responses that a probe could observe."""
+        source = self.situation.probes[probe_index].source
+        return self.responses[source if source in (PROXY, LOAD) else probe_index]

@@ -238,7 +238,7 @@ def admission(name: str = "n9", directory: str = "d9", key: str = OLD) -> c.Admi
     return c.AdmitNode(name, directory, "127.0.0.1:1", "127.0.0.1:2", key)
 
 
-def test_a_node_is_known_again_by_the_key_with_which_it_was_admitted() -> None:
+def test_a_node_is_recognized_by_the_key_with_which_it_was_admitted() -> None:
     driver = StateMachineDriver(1)
     assert apply_command(driver, c.TrustAuthority(OLD, "old"))["ok"]
     assert apply_command(driver, admission())["ok"]

@@ -35,7 +35,7 @@ def test_a_dry_run_labels_the_stages_of_a_bisection() -> None:
     ]
 
 
-def test_a_preview_shows_the_loads_and_who_would_send_them() -> None:
+def test_a_dry_run_shows_the_loads_and_their_nodes() -> None:
     driver = StateMachineDriver(3)
     shoppers = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", method="POST", requests_per_second=50.0))
     redis = ResolvedLoad("redis", LoadParameters(address="redis:6379", requests_per_second=5.0), SourcePolicy.TARGETS)
@@ -54,7 +54,7 @@ def test_a_preview_shows_the_loads_and_who_would_send_them() -> None:
         ("peerToPeer", [["*"], ["*"]]),
     ],
 )
-def test_a_preview_knows_the_modes(mode: str, expected: list[list[str]]) -> None:
+def test_a_dry_run_respects_the_coordination_mode(mode: str, expected: list[list[str]]) -> None:
     driver = StateMachineDriver(2)
     document = orchestration(mode, step("one", 5), step("two", 5, delay_before_seconds=9))
     preview = dry_run(driver.state, document, driver.now_ms)

@@ -309,7 +309,7 @@ def test_few_non_participants_do_not_make_it_inconclusive() -> None:
     shop.others = 0, 0
     shop.pass_time(55)
     shop.find().others = 100, 0
-    assert shop.ending()[1].startswith("passed")
+    assert shop.finish("t").verdict == "passed"
 
 
 def test_non_participants_are_not_required_if_all_requests_take_part() -> None:
@@ -317,7 +317,7 @@ def test_non_participants_are_not_required_if_all_requests_take_part() -> None:
     shop.others = 0, 0
     shop.pass_time(120)
     assert shop.active()
-    assert shop.find().ending()[1].startswith("passed")
+    assert shop.find().finish("t").verdict == "passed"
 
 
 @pytest.mark.parametrize("over", [False, True])
@@ -333,12 +333,11 @@ def test_it_fails_if_non_participants_suffer_and_names_the_global_fault(over: bo
         shop.find(shop.state.tasks["t"].exploration_progress.findings, turn=None)
     shop.until(lambda: not shop.active())
     shop.find(shop.state.tasks["t"].exploration_progress.findings, turn=None).others = 100, 0
-    status, line = shop.ending()
-    assert status == "aborted"
-    assert line.startswith("failed")
-    assert_reason(shop.result("t").explanation, BystandersSuffered, global_fault="mail down", global_fault_ended=over)
-    assert_reason(shop.result("t").explanation, SearchExposure)
-    assert_reason(shop.result("t").explanation, WeakSpotsFound, count=1, smallest=("stock down",))
+    result = shop.finish("t")
+    assert (result.status, result.verdict) == ("aborted", "failed")
+    assert_reason(result.explanation, BystandersSuffered, global_fault="mail down", global_fault_ended=over)
+    assert_reason(result.explanation, SearchExposure)
+    assert_reason(result.explanation, WeakSpotsFound, count=1, smallest=("stock down",))
 
 
 def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
@@ -350,7 +349,7 @@ def test_a_lost_node_does_not_end_it_and_takes_part_again() -> None:
     shop.restart("n1")
     shop.pass_time(2)
     assert shop.active() == ["n1", "n2"]
-    assert shop.find().ending()[1].startswith("passed")
+    assert shop.find().finish("t").verdict == "passed"
 
 
 def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused() -> None:
@@ -361,9 +360,9 @@ def test_a_proxy_whose_node_is_lost_is_waited_for_and_not_believed_to_be_unused(
         shop.pass_time(40)
         may_assign.append(may_assign_trials(shop.state.tasks["t"], shop.state.runs_of("t"), shop.now_ms))
     assert may_assign == [False, True]
-    line = shop.find(cells=results_with((0, 2), FaultSetState.NEVER_TOGETHER)).ending()[1]
-    assert line.startswith("inconclusive")
-    assert_reason(shop.result("t").explanation, ProxyLeftSearch, proxy="mail")
+    result = shop.find(cells=results_with((0, 2), FaultSetState.NEVER_TOGETHER)).finish("t")
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, ProxyLeftSearch, proxy="mail")
 
 
 def test_it_ends_when_no_entry_is_left() -> None:
@@ -373,10 +372,10 @@ def test_it_ends_when_no_entry_is_left() -> None:
     shop.fail("n1")
     shop.pass_time(50)
     assert shop.active() == ["n2"]
-    status, line = shop.ending()
-    assert (status, shop.result("t").ended_ms - shop.result("t").started_ms < 150_000) == ("completed", True)
-    assert line.startswith("inconclusive")
-    assert_reason(shop.result("t").explanation, EntryLost, node="n1")
+    result = shop.finish("t")
+    assert (result.status, result.ended_ms - result.started_ms < 150_000) == ("completed", True)
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, EntryLost, node="n1")
 
 
 def test_it_continues_after_a_pause() -> None:
@@ -400,10 +399,10 @@ def test_findings_are_kept_however_it_ends(command: c.Command, status: str) -> N
         == shop.state.tasks["t"].exploration_progress
     )
     shop.must(command)
-    ended, line = shop.ending()
-    assert (ended, shop.result("t").findings.weak_spots) == (status, (weak_spot(0),))
-    assert line.startswith("failed")
-    assert_reason(shop.result("t").explanation, WeakSpotsFound, count=1, smallest=("stock down",))
+    result = shop.finish("t")
+    assert (result.status, result.findings.weak_spots) == (status, (weak_spot(0),))
+    assert result.verdict == "failed"
+    assert_reason(result.explanation, WeakSpotsFound, count=1, smallest=("stock down",))
 
 
 def test_invalid_or_oversized_findings_are_refused() -> None:

@@ -102,7 +102,7 @@ def test_parallel_steps_with_the_same_fault_and_target_wait_for_each_other() -> 
     assert driver.timeline("active") == ["  0.0 1/0/n1/1 active n1", " 12.0 1/1/n1/1 active n1"]
 
 
-def test_a_sequential_task_runs_all_steps_of_a_node_side_by_side() -> None:
+def test_a_sequential_task_runs_the_parallel_steps_of_one_node_at_a_time() -> None:
     driver = StateMachineDriver(2)
     steps = step("one", 4), step("two", 4, faults=ERRORS)
     driver.accept("t", orchestration("sequential", *steps, steps_in_parallel=True))

@@ -152,7 +152,7 @@ def test_the_time_between_infrequent_probes_is_not_an_outage() -> None:
 
 
 @pytest.mark.parametrize(("answers", "holds"), [("+" * 9, True), ("+" * 4, None), ("+-" * 9, False), ("-" * 9, False)])
-def test_a_healthy_service_answers_well_for_a_while(answers: str, holds: bool | None) -> None:
+def test_an_objective_holds_only_after_enough_good_results(answers: str, holds: bool | None) -> None:
     assert probe_objective(answers).status(1000 * len(answers) + 1000).holds is holds
 
 

@@ -397,7 +397,7 @@ def test_a_new_leader_reaches_the_same_verdict(seconds: float, outage_seconds: f
 
 
 @pytest.mark.parametrize(("back", "lasts"), [(0, 10), (18, 18), (99, 30)])
-def test_a_service_is_watched_until_its_clients_use_all_their_connections_again(back: int, lasts: int) -> None:
+def test_recovery_lasts_until_clients_use_all_their_connections_again(back: int, lasts: int) -> None:
     """The pool has five connections. All are cut, and three are used again only after `back` seconds."""
     driver = StateMachineDriver()
     start_task(driver)
@@ -425,7 +425,7 @@ def test_cancelling_an_aborted_task_only_ends_its_recovery_window() -> None:
 
 
 @pytest.mark.parametrize("command", [CancelTask("t"), Halt("h", "a user", "n1")])
-def test_an_aborted_task_that_is_cancelled_or_halted_is_not_watched(command: Command) -> None:
+def test_an_aborted_task_that_is_cancelled_or_halted_skips_its_recovery_window(command: Command) -> None:
     driver = StateMachineDriver()
     start_task(driver)
     driver.tell("", ClientTrafficSource(), 1, 0)

@@ -29,7 +29,7 @@ def client_probe(share: float) -> ResolvedProbe:
     return ResolvedProbe("clients", "traffic", {}, {"errorShareBelow": share})
 
 
-def test_what_a_service_does_while_a_task_is_paused_is_not_held_against_it() -> None:
+def test_failures_while_a_task_is_paused_are_ignored() -> None:
     driver = StateMachineDriver()
     driver.accept("t", orchestration("parallel", steady_state=(client_probe(0.01),)))
 
@@ -135,7 +135,7 @@ def test_an_outage_before_the_first_fault_is_not_attributed_to_it(new_leader: bo
     assert result.evaluation.probes[0].counts_during_faults.bad == 0
 
 
-def test_a_new_leader_judges_the_traffic_of_all_nodes_together() -> None:
+def test_a_new_leader_evaluates_the_traffic_of_all_nodes_together() -> None:
     """Every request fails on the node with the fault, but that node gets few requests."""
     driver = StateMachineDriver(2)
     driver.accept("t", orchestration("parallel", step("long", 60.0), steady_state=(client_probe(0.05),)))
