@@ -1,4 +1,4 @@
-"""What all tests share: a test that needs something this machine lacks skips with its name, and fails in CI."""
+"""Configuration that all tests share. A test whose prerequisite is missing is skipped, or fails in CI."""
 
 from __future__ import annotations
 
@@ -14,40 +14,45 @@ from hypothesis import HealthCheck, settings
 pytest_plugins = ["tests.support.leaks"]
 pytest.register_assert_rewrite("tests.support")
 
-# A busy machine is no defect: no example is refused for the time that it takes.
+# A busy machine is not a defect, so Hypothesis must not reject an example for being slow.
 settings.register_profile("raftchaos", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("raftchaos")
 
-# Tests start hundreds of peers: each of them would compile raftchaos anew, which takes longer than its start.
+# The tests start hundreds of peers. Without cached bytecode, each would spend most of its startup compiling raftchaos.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
 MAY_BE_MISSING = Path(__file__).parent.parent / ".ci" / "missing"
-YOUNG = 20_000
-"""New objects after which Python looks for garbage, in place of 700."""
+GC_THRESHOLD = 20_000
+"""The number of new objects that triggers a garbage collection. Python's default is 700."""
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Modules and tests stay until the end. Looking for garbage among them takes a quarter of the time of collecting,
-    and later holds up whichever test runs."""
+    """Keep the garbage collector away from modules and tests, which live until the end.
+
+    Scanning them takes a quarter of the collection time, and later pauses whichever test is running.
+    """
     gc.disable()
     try:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(YOUNG)
+        gc.set_threshold(GC_THRESHOLD)
         gc.enable()
 
 
-def _may_be_missing(what: str) -> bool:
+def _may_be_missing(prerequisite: str) -> bool:
     lines = MAY_BE_MISSING.read_text().splitlines()
-    return any(what.startswith(line.partition(":")[0]) for line in lines if line and not line.startswith("#"))
+    return any(prerequisite.startswith(line.partition(":")[0]) for line in lines if line and not line.startswith("#"))
 
 
 @pytest.fixture(scope="session")
 def require() -> Callable[[bool, str], None]:
-    """`require(condition, what_to_install)` skips; with RAFTCHAOS_REQUIRE_ALL=1 it fails, but for `.ci/missing`."""
+    """Return `require(condition, what_to_install)`, which skips the test if the condition is false.
+
+    With RAFTCHAOS_REQUIRE_ALL=1 the test fails instead, unless `.ci/missing` lists the prerequisite.
+    """
 
     def check(condition: bool, missing: str) -> None:
         if condition:

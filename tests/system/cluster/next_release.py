@@ -1,7 +1,10 @@
-"""A peer of the release after this one: it has learned to note on a node who drained it.
+"""A peer of a simulated next release, which adds a command that records on a node who drained it.
 
-Run like `raftchaos`, after a word that says what else is different about it: `hasty` does not ask whether all nodes
-know what it proposes, `snapshot` writes snapshots of a version of its own, and soon; empty: nothing.
+Run it like `raftchaos`, with an extra first argument that selects a variant:
+
+- `hasty` proposes commands without checking that all nodes know them.
+- `snapshot` writes snapshots early, in a newer format version.
+- An empty argument changes nothing else.
 """
 
 from __future__ import annotations
@@ -15,8 +18,8 @@ from raftchaos import _version, limits
 
 VERSION = "0.2.0"
 _version.VERSION = VERSION
-DIFFERENT = sys.argv[1]
-if DIFFERENT == "snapshot":
+VARIANT = sys.argv[1]
+if VARIANT == "snapshot":
     limits.LOG_ENTRIES_BEFORE_SNAPSHOT = 4  # type: ignore[misc]
 
 from raftchaos.agent.context import PeerContext  # noqa: E402 - after the version and the limits
@@ -29,36 +32,36 @@ from raftchaos.core.ports.components import ProposalResult  # noqa: E402
 
 
 class NoteNode(commands.Command, frozen=True):
-    """Puts a label on a node."""
+    """A command that puts a label on a node."""
 
     since: ClassVar[str] = VERSION
     name: str
     note: str
 
 
-def note_node(draft: Transaction, command: NoteNode) -> CommandResult:
-    """What it does to the state."""
-    node = draft.nodes[command.name]
-    draft.nodes.put(node.name, replace(node, labels={**node.labels, "note": command.note}))
+def note_node(transaction: Transaction, command: NoteNode) -> CommandResult:
+    """Apply `NoteNode` to the replicated state."""
+    node = transaction.nodes[command.name]
+    transaction.nodes.put(node.name, replace(node, labels={**node.labels, "note": command.note}))
     return results.ok()
 
 
-write = PeerContext.write
+original_write = PeerContext.write
 
 
 async def note_and_drain(self: PeerContext, command: commands.Command, request_id: str = "") -> ProposalResult:
-    """Draining as the next release does it."""
+    """Propose a command, preceded by a `NoteNode` if it drains a node."""
     if isinstance(command, commands.DrainNode):
-        await write(self, NoteNode(command.name, f"drained-by-{self.name}"))
-    return await write(self, command, request_id)
+        await original_write(self, NoteNode(command.name, f"drained-by-{self.name}"))
+    return await original_write(self, command, request_id)
 
 
 commands.KINDS[NoteNode.kind] = NoteNode
 apply_dispatch.HANDLERS[NoteNode] = note_node
 PeerContext.write = note_and_drain  # type: ignore[method-assign]
-if DIFFERENT == "hasty":
+if VARIANT == "hasty":
     version_gate.check = lambda *_: None
-if DIFFERENT == "snapshot":
+if VARIANT == "snapshot":
     snapshot.VERSION += 1  # type: ignore[misc]
 
 

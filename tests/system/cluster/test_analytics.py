@@ -1,4 +1,4 @@
-"""The analyst of a real peer: what its proxies relay is recorded, explained, kept, and never in the way."""
+"""Tests that a real peer's analyst records, explains and persists proxy traffic without disturbing the peer."""
 
 from __future__ import annotations
 
@@ -26,69 +26,73 @@ from tests.support.processes.cluster_driver import (
 
 
 def analysts(peer: PeerProcess) -> list[psutil.Process]:
-    """The analyst processes of a peer."""
+    """Return the analyst processes of a peer."""
     return [child for child in peer.children() if "raftchaos.analytics.analyst" in command_line_of(child)]
 
 
-def asked(peer: PeerProcess, what: str) -> Any:
-    return peer.get(f"/api/v1/analytics/{what}", timeout=25)
+def get_analytics(peer: PeerProcess, path: str) -> Any:
+    return peer.get(f"/api/v1/analytics/{path}", timeout=25)
 
 
-def healthy(peer: PeerProcess, *components: str) -> Any:
-    """The health of a peer, once these components are known."""
-    found = asked(peer, "health")["health"]
-    known = {factor["component"] for factor in found["factors"]} if found else set()
-    return found if known >= set(components) else None
+def health_with(peer: PeerProcess, *components: str) -> Any:
+    """Return the health of a peer, or None until all of these components are known."""
+    health = get_analytics(peer, "health")["health"]
+    known_components = {factor["component"] for factor in health["factors"]} if health else set()
+    return health if known_components >= set(components) else None
 
 
-def sample(peer: PeerProcess, name: str) -> float:
-    """A series of /metrics."""
+def metric_value(peer: PeerProcess, name: str) -> float:
+    """Return the value of a series in /metrics."""
     text = peer.get("/metrics")
-    found = re.search(rf"^{re.escape(name)} (\S+)$", text, re.MULTILINE)
-    assert found, f"{name} is not exported"
-    return float(found[1])
+    match = re.search(rf"^{re.escape(name)} (\S+)$", text, re.MULTILINE)
+    assert match, f"{name} is not exported"
+    return float(match[1])
 
 
-def test_a_peer_records_explains_and_remembers(cluster: Cluster, shop: Shop) -> None:
+def test_a_peer_records_explains_and_persists_its_traffic(cluster: Cluster, shop: Shop) -> None:
     shop.start(1)
     peer = cluster["node-1"]
     (sampler,) = shop.samplers.values()
     wait_until(lambda: analysts(peer), 20, "the analyst is started by the first requests")
     wait_until(
-        lambda: any(name.startswith("requests{") for name in asked(peer, "metrics")["metrics"]), 60, "they are recorded"
+        lambda: any(name.startswith("requests{") for name in get_analytics(peer, "metrics")["metrics"]),
+        60,
+        "they are recorded",
     )
-    health = wait_until(lambda: healthy(peer, "errors", "anomalies"), 20, "there is a health")
+    health = wait_until(lambda: health_with(peer, "errors", "anomalies"), 20, "there is a health")
     assert health["score"] == pytest.approx(100 + sum(factor["impact"] for factor in health["factors"]))
-    assert asked(peer, "anomalies")["anomalies"] == []
-    assert asked(peer, "trends/total_events")["trend"]["metric"] == "total_events"
-    assert asked(peer, "insights")["insights"] == []
-    wait_until(lambda: not math.isnan(sample(peer, 'raftchaos_health_score{component="total"}')), 10, "it is exported")
-    assert sample(peer, 'raftchaos_process_resident_memory_bytes{component="analyst"}') > 0
+    assert get_analytics(peer, "anomalies")["anomalies"] == []
+    assert get_analytics(peer, "trends/total_events")["trend"]["metric"] == "total_events"
+    assert get_analytics(peer, "insights")["insights"] == []
+    wait_until(
+        lambda: not math.isnan(metric_value(peer, 'raftchaos_health_score{component="total"}')), 10, "it is exported"
+    )
+    assert metric_value(peer, 'raftchaos_process_resident_memory_bytes{component="analyst"}') > 0
     (analyst,) = analysts(peer)
     assert analyst.nice() >= min(19, psutil.Process(peer.pid).nice() + 10)
-    # one that is killed is replaced, and the peer goes on meanwhile: it only does not know of anomalies
+    # A killed analyst is replaced. Meanwhile the peer keeps running, and only lacks the anomalies.
     term = peer.status()["term"]
     analyst.kill()
-    wait_until(lambda: "anomalies" in healthy(peer, "errors", "availability")["unknown"], 5, "main tells the rest")
+    wait_until(lambda: "anomalies" in health_with(peer, "errors", "availability")["unknown"], 5, "main tells the rest")
     wait_until(lambda: analysts(peer) and analysts(peer)[0].pid != analyst.pid, 20, "another analyst stands")
-    wait_until(lambda: healthy(peer, "errors", "anomalies"), 20, "it reports again")
+    wait_until(lambda: health_with(peer, "errors", "anomalies"), 20, "it reports again")
     assert peer.status()["term"] == term
-    # what was recorded is there after a restart
+    # The recording survives a restart.
     sampler.close()
     peer.stop()
     peer.wait_childless()
     assert (peer.data / "recording").exists()
     peer.start()
     cluster.wait_ready()
-    names = wait_until(lambda: asked(peer, "metrics")["metrics"], 20, "the analyst is asked")
+    names = wait_until(lambda: get_analytics(peer, "metrics")["metrics"], 20, "the analyst is asked")
     assert any(name.startswith("requests{endpoint=") for name in names)
 
 
-def test_bad_questions_are_refused_with_what_to_do(cluster: Cluster) -> None:
+def test_invalid_queries_are_refused_with_advice(cluster: Cluster) -> None:
     cluster.start(1)
     peer = cluster["node-1"]
     cluster.wait_ready()
-    wait_until(lambda: asked(peer, "metrics"), 120, "the analyst has started")
+    wait_until(lambda: get_analytics(peer, "metrics"), 120, "the analyst has started")
     refusals = {
         "trends/nonsense": (404, "expected one of total_events"),
         "trends/total_events?start=20&end=10": (400, "expected a start before its end"),
@@ -101,29 +105,31 @@ def test_bad_questions_are_refused_with_what_to_do(cluster: Cluster) -> None:
         "forecasts/total_events": (400, "a forecast needs at least 30"),
         "impact/nothing": (404, "no task 'nothing'"),
     }
-    for what, (status, words) in refusals.items():
+    for path, (status, message) in refusals.items():
         with pytest.raises(ApiError) as refused:
-            asked(peer, what)
-        assert refused.value.status == status, what
-        assert words in str(refused.value.body), what
+            get_analytics(peer, path)
+        assert refused.value.status == status, path
+        assert message in str(refused.value.body), path
 
 
 def test_the_command_line_shows_what_a_peer_found(cluster: Cluster, shop: Shop) -> None:
     shop.start(1)
     peer = cluster["node-1"]
-    wait_until(lambda: asked(peer, "metrics"), 120, "the analyst has started")
-    wait_until(lambda: (asked(peer, "health")["health"] or {}).get("score") is not None, 30, "there is a health")
-    for words, shown in (
+    wait_until(lambda: get_analytics(peer, "metrics"), 120, "the analyst has started")
+    wait_until(
+        lambda: (get_analytics(peer, "health")["health"] or {}).get("score") is not None, 30, "there is a health"
+    )
+    for arguments, expected in (
         (("health",), "of 100"),
         (("anomalies",), "no anomalies"),
         (("insights",), "no predictions yet"),
     ):
-        done = peer.cli("analytics", *words)
-        assert done.returncode == 0, done.stderr
-        assert shown in done.stdout, words
+        process = peer.cli("analytics", *arguments)
+        assert process.returncode == 0, process.stderr
+        assert expected in process.stdout, arguments
 
 
-def test_the_impact_of_a_sampled_fault_is_told_against_its_control_group(cluster: Cluster, shop: Shop) -> None:
+def test_the_impact_of_a_sampled_fault_is_measured_against_its_control_group(cluster: Cluster, shop: Shop) -> None:
     shop.start(1)
     peer = cluster["node-1"]
     sampled = {"proxy": "web", "latencyMs": 300, "sample": {"percent": 50, "by": "connection"}}
@@ -131,47 +137,48 @@ def test_the_impact_of_a_sampled_fault_is_told_against_its_control_group(cluster
     task = cluster.submit(orchestration("parallel", [step]))
     assert cluster.wait_task(task, 60)["status"] == "completed"
     wait_until(lambda: peer.cli("analytics", "impact", task).returncode == 0, 90, "the analyst has begun")
-    told = wait_until(
+    impacts = wait_until(
         lambda: json.loads(peer.cli("analytics", "impact", task, "-o", "json").stdout)["impact"], 20, "it is told"
     )
-    latency = next(one for one in told if one["metric"] == "latency_p95")
+    latency = next(impact for impact in impacts if impact["metric"] == "latency_p95")
     assert latency["method"] == "controlGroup"
     assert latency["effect"]["low"] > 100, latency
     assert " ms p95 (95 % " in peer.cli("analytics", "impact", task).stdout
 
 
-def test_what_a_peer_recorded_is_told_and_forecast(cluster: Cluster) -> None:
+def test_a_recording_yields_trends_forecasts_and_decompositions(cluster: Cluster) -> None:
     cluster.start(1)
     peer = cluster["node-1"]
     cluster.wait_ready()
     peer.stop()
     peer.wait_childless()
-    recording, now = ChaosAnalytics(SystemClock()), time.time()
-    for minute in range(120):  # requests that get later by a millisecond a minute
+    recording = ChaosAnalytics(SystemClock())
+    now = time.time()
+    for minute in range(120):  # Latency rises by one millisecond per minute.
         for _ in range(5):
             recording.record_event("request", at=now - 60 * (120 - minute), endpoint="/", latency_ms=100.0 + minute)
     storage.save(recording, peer.data)
     peer.start()
     cluster.wait_ready()
-    times = ("--since", str(now - 7200), "--until", str(now - 60))
+    time_range = ("--since", str(now - 7200), "--until", str(now - 60))
     wait_until(
-        lambda: peer.cli("analytics", "trend", "latency_p95", *times).returncode == 0, 90, "the analyst has begun"
+        lambda: peer.cli("analytics", "trend", "latency_p95", *time_range).returncode == 0, 90, "the analyst has begun"
     )
-    rising = peer.cli("analytics", "trend", "latency_p95", *times)
+    rising = peer.cli("analytics", "trend", "latency_p95", *time_range)
     assert "increasing" in rising.stdout
-    told = json.loads(peer.cli("analytics", "trend", "latency_p95", *times, "-o", "json").stdout)["trend"]
-    assert 50 < told["ratePerHour"] < 70
-    words = ("forecast", "latency_p95", "--horizon", "10", "-o", "json")
-    wait_until(lambda: peer.cli("analytics", *words).returncode == 0, 90, "the fit is made")
-    ahead = peer.cli("analytics", *words)
-    expected = json.loads(ahead.stdout)["forecast"]["expected"]
+    trend_summary = json.loads(peer.cli("analytics", "trend", "latency_p95", *time_range, "-o", "json").stdout)["trend"]
+    assert 50 < trend_summary["ratePerHour"] < 70
+    arguments = ("forecast", "latency_p95", "--horizon", "10", "-o", "json")
+    wait_until(lambda: peer.cli("analytics", *arguments).returncode == 0, 90, "the fit is made")
+    forecast = peer.cli("analytics", *arguments)
+    expected = json.loads(forecast.stdout)["forecast"]["expected"]
     assert len(expected) == 10
     assert expected[-1]["low95"] < 230 < expected[-1]["high95"] < 300
     decomposed = peer.cli("analytics", "decompose", "latency_p95", "-o", "json")
     trend = json.loads(decomposed.stdout)["decomposition"]["trend"]
     assert trend[-1] - trend[0] == pytest.approx(len(trend), abs=5)
     assert "season_10m" in peer.cli("analytics", "decompose", "latency_p95", "--period", "10m", "--step", "2m").stdout
-    for words, code, shown in (
+    for arguments, code, message in (
         (("trend", "nonsense"), 2, "expected one of total_events"),
         (("trend", "latency_p95", "--since", "20", "--until", "10"), 2, "expected a start before its end"),
         (("trend", "latency_p95", "--since", str(now + 3600)), 2, "expected a start before its end"),
@@ -179,5 +186,5 @@ def test_what_a_peer_recorded_is_told_and_forecast(cluster: Cluster) -> None:
         (("decompose", "nonsense"), 2, "expected one of total_events"),
         (("forecast", "nonsense"), 2, "expected one of total_events"),
     ):
-        refused = peer.cli("analytics", *words)
-        assert (refused.returncode, shown in refused.stderr) == (code, True), (words, refused.stderr)
+        refused = peer.cli("analytics", *arguments)
+        assert (refused.returncode, message in refused.stderr) == (code, True), (arguments, refused.stderr)

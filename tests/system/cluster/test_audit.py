@@ -1,4 +1,4 @@
-"""The audit trail of real peers: the same on all of them, also after a kill and a snapshot."""
+"""Tests that the audit trail is the same on all real peers, also after a kill and after a snapshot."""
 
 from __future__ import annotations
 
@@ -25,10 +25,14 @@ def test_the_trail_is_the_same_on_all_peers(tmp_path: Path) -> None:
         first.post("/api/v1/nodes/node-1/drain")
         with pytest.raises(ApiError):
             first.post("/api/v1/nodes/nobody/drain")
-        whole = trail(first)
-        assert [line["outcome"]["code"] for line in whole] == ["ok", "not-found"]
-        assert whole[0]["fields"] == {"name": "node-1", "drained": True}
-        assert (whole[0]["by"]["way"], whole[0]["by"]["role"], bool(whole[0]["by"]["name"])) == (
+        original_trail = trail(first)
+        assert [line["outcome"]["code"] for line in original_trail] == ["ok", "not-found"]
+        assert original_trail[0]["fields"] == {"name": "node-1", "drained": True}
+        assert (
+            original_trail[0]["by"]["way"],
+            original_trail[0]["by"]["role"],
+            bool(original_trail[0]["by"]["name"]),
+        ) == (
             "socket",
             "admin",
             True,
@@ -36,15 +40,15 @@ def test_the_trail_is_the_same_on_all_peers(tmp_path: Path) -> None:
         first.kill()
         first.start()
         cluster.wait_ready()
-        assert trail(first) == whole
+        assert trail(first) == original_trail
         first.stop()
-        asyncio.run(take_snapshot(first.data))  # as the peer does it when its log has grown
+        asyncio.run(take_snapshot(first.data))  # The peer does the same when its log has grown.
         first.start()
         cluster.wait_ready()
         newcomer = cluster.add("node-2", first)
         cluster.wait_ready()
         first.post("/api/v1/nodes/node-1/undrain")
         assert trail(newcomer)[-1] == trail(first)[-1]
-        assert trail(newcomer)[0]["gap"]["to"] >= whole[-1]["index"]
+        assert trail(newcomer)[0]["gap"]["to"] >= original_trail[-1]["index"]
     finally:
         cluster.end()

@@ -1,4 +1,4 @@
-"""Bad input: a clear message, the documented exit code, no traceback."""
+"""Tests that bad input yields a clear message, the documented exit code and no traceback."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, call_api, orchestration
 
-GOOD = """
+VALID_DOCUMENT = """
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: good}
@@ -23,21 +23,25 @@ spec:
 """
 
 
-def cli(*words: str, peer: PeerProcess | None = None, timeout: float = 60) -> subprocess.CompletedProcess[str]:
-    """Run the command line; never through a shell."""
+def cli(*arguments: str, peer: PeerProcess | None = None, timeout: float = 60) -> subprocess.CompletedProcess[str]:
+    """Run the command line without a shell."""
     environment = {**os.environ, "RAFTCHAOS_PEER": f"127.0.0.1:{peer.api if peer else free_port()}"}
     return subprocess.run(
-        [sys.executable, "-m", "raftchaos.cli.main", *words],
-        capture_output=True, text=True, timeout=timeout, env=environment, check=False,
-    )  # fmt: skip
+        [sys.executable, "-m", "raftchaos.cli.main", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        env=environment,
+        check=False,
+    )
 
 
-def refused(done: subprocess.CompletedProcess[str], code: int, *words: str) -> None:
-    said = done.stdout + done.stderr
-    assert done.returncode == code, (done.returncode, said)
-    assert "Traceback" not in said, said
-    for word in words:
-        assert word in said, (word, said)
+def assert_refused(process: subprocess.CompletedProcess[str], code: int, *fragments: str) -> None:
+    output = process.stdout + process.stderr
+    assert process.returncode == code, (process.returncode, output)
+    assert "Traceback" not in output, output
+    for fragment in fragments:
+        assert fragment in output, (fragment, output)
 
 
 INVALID: list[tuple[str, list[str]]] = [
@@ -45,12 +49,12 @@ INVALID: list[tuple[str, list[str]]] = [
     ("just: a\n  broken: b\n", ["1.yaml:2"]),
     ("\x00\x01\x02", []),
     ("- a\n- b\n", ["mapping"]),
-    (GOOD.replace("ChaosOrchestration", "ChaosOrchestrion"), ["ChaosOrchestrion", "ChaosOrchestration"]),
-    (GOOD.replace("latency", "latencyy"), ["latencyy", "latency"]),
-    (GOOD.replace("scenario: latency", "scenario: latency, durationSeconds: -3"), ["durationSeconds", "-3"]),
-    (GOOD.replace("latency", "latency, duratoinSeconds: 3"), ["duratoinSeconds", "durationSeconds"]),
-    (GOOD.replace("steps:", "maxIterations: 0\n  steps:"), ["maxIterations", "at least 1"]),
-    (GOOD + "spec: {}\n", ["spec"]),
+    (VALID_DOCUMENT.replace("ChaosOrchestration", "ChaosOrchestrion"), ["ChaosOrchestrion", "ChaosOrchestration"]),
+    (VALID_DOCUMENT.replace("latency", "latencyy"), ["latencyy", "latency"]),
+    (VALID_DOCUMENT.replace("scenario: latency", "scenario: latency, durationSeconds: -3"), ["durationSeconds", "-3"]),
+    (VALID_DOCUMENT.replace("latency", "latency, duratoinSeconds: 3"), ["duratoinSeconds", "durationSeconds"]),
+    (VALID_DOCUMENT.replace("steps:", "maxIterations: 0\n  steps:"), ["maxIterations", "at least 1"]),
+    (VALID_DOCUMENT + "spec: {}\n", ["spec"]),
 ]
 
 
@@ -58,24 +62,24 @@ def test_invalid_files(tmp_path: Path) -> None:
     files = [tmp_path / f"{number}.yaml" for number in range(len(INVALID))]
     for file, (text, _) in zip(files, INVALID, strict=True):
         file.write_text(text)
-    done = cli("validate", *map(str, files))
-    refused(done, 2)
-    for file, (_, words) in zip(files, INVALID, strict=True):
-        said = "\n".join(line for line in done.stderr.splitlines() if f"{file}:" in line)
-        assert said, (file.name, done.stderr)
-        assert all(word in said for word in words), (words, said)
+    process = cli("validate", *map(str, files))
+    assert_refused(process, 2)
+    for file, (_, fragments) in zip(files, INVALID, strict=True):
+        output = "\n".join(line for line in process.stderr.splitlines() if f"{file}:" in line)
+        assert output, (file.name, process.stderr)
+        assert all(fragment in output for fragment in fragments), (fragments, output)
     for number in (0, 5):
-        refused(cli("run", str(files[number])), 2, files[number].name, *INVALID[number][1])
+        assert_refused(cli("run", str(files[number])), 2, files[number].name, *INVALID[number][1])
 
 
 def test_all_errors_of_a_file_at_once(tmp_path: Path) -> None:
     file = tmp_path / "experiment.yaml"
     file.write_text(
-        GOOD.replace("scenario: latency", "scenario: latency, durationSeconds: -3, colour: red").replace(
+        VALID_DOCUMENT.replace("scenario: latency", "scenario: latency, durationSeconds: -3, colour: red").replace(
             "good", "Bad Name"
         )
     )
-    refused(cli("validate", str(file)), 2, "durationSeconds", "colour", "metadata.name")
+    assert_refused(cli("validate", str(file)), 2, "durationSeconds", "colour", "metadata.name")
 
 
 def test_a_large_file_is_refused_unread(tmp_path: Path) -> None:
@@ -83,53 +87,53 @@ def test_a_large_file_is_refused_unread(tmp_path: Path) -> None:
     with file.open("wb") as out:
         out.truncate(50 * 1024 * 1024)
     for command in ("validate", "run"):
-        refused(cli(command, str(file)), 2, "large.yaml", "expected at most")
+        assert_refused(cli(command, str(file)), 2, "large.yaml", "expected at most")
 
 
 def test_files_that_cannot_be_read(tmp_path: Path) -> None:
-    refused(cli("run", str(tmp_path / "missing.yaml")), 2, "missing.yaml")
-    refused(cli("run", str(tmp_path)), 2)
+    assert_refused(cli("run", str(tmp_path / "missing.yaml")), 2, "missing.yaml")
+    assert_refused(cli("run", str(tmp_path)), 2)
 
 
 def test_no_cluster(tmp_path: Path) -> None:
     file = tmp_path / "good.yaml"
-    file.write_text(GOOD)
-    refused(cli("run", str(file)), 3)
-    refused(cli("status"), 3)
+    file.write_text(VALID_DOCUMENT)
+    assert_refused(cli("run", str(file)), 3)
+    assert_refused(cli("status"), 3)
 
 
 def test_a_target_that_matches_no_node(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start(1)
     file = tmp_path / "nobody.yaml"
-    file.write_text(GOOD.replace("  steps:", "  targetNodes: {names: [nobody]}\n  steps:"))
-    refused(cli("run", str(file), peer=cluster["node-1"]), 5, "nobody")
-    file.write_text(GOOD.replace("  steps:", "  targetNodes: {selector: {zone: moon}}\n  steps:"))
-    refused(cli("run", str(file), peer=cluster["node-1"]), 5, "zone")
+    file.write_text(VALID_DOCUMENT.replace("  steps:", "  targetNodes: {names: [nobody]}\n  steps:"))
+    assert_refused(cli("run", str(file), peer=cluster["node-1"]), 5, "nobody")
+    file.write_text(VALID_DOCUMENT.replace("  steps:", "  targetNodes: {selector: {zone: moon}}\n  steps:"))
+    assert_refused(cli("run", str(file), peer=cluster["node-1"]), 5, "zone")
 
 
 def test_ports_in_use(cluster: Cluster, tmp_path: Path) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        port = taken.getsockname()[1]
-        for which in ("api", "raft"):
-            peer = PeerProcess(f"peer-{which}", tmp_path)
-            setattr(peer, which, port)
+    with socket.socket() as occupied_socket:
+        occupied_socket.bind(("127.0.0.1", 0))
+        occupied_socket.listen()
+        port = occupied_socket.getsockname()[1]
+        for port_name in ("api", "raft"):
+            peer = PeerProcess(f"peer-{port_name}", tmp_path)
+            setattr(peer, port_name, port)
             cluster.peers[peer.name] = peer
             peer.start()
             assert peer.wait_exit() == 5, peer.output()
             assert f"127.0.0.1:{port}" in peer.output()
             assert "Traceback" not in peer.output()
             peer.wait_childless()
-            # it has not founded a cluster: with a free port and --join it can still become what was meant
+            # The peer has not founded a cluster, so it can still join one with a free port and --join.
             assert not (peer.data / "raft").exists()
 
 
 def test_the_port_of_a_proxy_in_use(cluster: Cluster, tmp_path: Path) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        listen = f"127.0.0.1:{taken.getsockname()[1]}"
+    with socket.socket() as occupied_socket:
+        occupied_socket.bind(("127.0.0.1", 0))
+        occupied_socket.listen()
+        listen = f"127.0.0.1:{occupied_socket.getsockname()[1]}"
         proxy = {"name": "web", "listen": listen, "upstream": "127.0.0.1:1"}
         peer = cluster.add("node-1", proxies=[proxy])
         assert peer.wait_exit() == 5, peer.output()
@@ -138,11 +142,11 @@ def test_the_port_of_a_proxy_in_use(cluster: Cluster, tmp_path: Path) -> None:
     peer.start()
     cluster.wait_ready()
     assert peer.stop() == 0
-    with socket.socket() as taken:
-        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        taken.bind(("127.0.0.1", int(listen.rpartition(":")[2])))
-        taken.listen()
-        peer.start()  # this time it has a cluster, and finds out once its proxy process runs
+    with socket.socket() as occupied_socket:
+        occupied_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        occupied_socket.bind(("127.0.0.1", int(listen.rpartition(":")[2])))
+        occupied_socket.listen()
+        peer.start()  # This time it has a cluster, and notices the conflict once its data plane runs.
         assert peer.wait_exit() == 5, peer.output()
         assert "Traceback" not in peer.output()
         peer.wait_childless()
@@ -170,11 +174,11 @@ def test_two_peers_on_one_data_directory(cluster: Cluster, tmp_path: Path) -> No
 
 
 def test_joining_elsewhere_needs_a_token(tmp_path: Path) -> None:
-    done = cli("peer", "--name", "a", "--data-dir", str(tmp_path / "d"), "--join", f"192.0.2.1:{free_port()}")
-    refused(done, 5, "raftchaos token create --join")
+    process = cli("peer", "--name", "a", "--data-dir", str(tmp_path / "d"), "--join", f"192.0.2.1:{free_port()}")
+    assert_refused(process, 5, "raftchaos token create --join")
 
 
-def test_joining_nobody(tmp_path: Path, cluster: Cluster) -> None:
+def test_joining_an_address_where_no_peer_listens(tmp_path: Path, cluster: Cluster) -> None:
     peer = PeerProcess("node-1", tmp_path)
     cluster.peers["node-1"] = peer
     peer.start(join=free_port())
@@ -182,7 +186,7 @@ def test_joining_nobody(tmp_path: Path, cluster: Cluster) -> None:
     assert "Traceback" not in peer.output()
 
 
-def test_the_api_takes_nothing_it_does_not_know(cluster: Cluster) -> None:
+def test_the_api_refuses_unknown_input(cluster: Cluster) -> None:
     cluster.start(1)
     port = cluster["node-1"].api
     for body in ([], "text", {"document": 3}, {}, {"document": orchestration("parallel", []), "surprise": 1}):
@@ -201,14 +205,14 @@ def test_the_api_takes_nothing_it_does_not_know(cluster: Cluster) -> None:
 def test_exit_codes_of_run(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start(1)
     file = tmp_path / "good.yaml"
-    file.write_text(GOOD)
-    # no proxy: refused with the reason
-    refused(cli("run", str(file), "--wait", peer=cluster["node-1"]), 5, "proxy")
+    file.write_text(VALID_DOCUMENT)
+    # Without a proxy, the experiment is refused with that reason.
+    assert_refused(cli("run", str(file), "--wait", peer=cluster["node-1"]), 5, "proxy")
     port = free_port()
     added = cli("proxy", "add", "web", f"127.0.0.1:{port}", f"127.0.0.1:{free_port()}", peer=cluster["node-1"])
     assert added.returncode == 0, added.stdout + added.stderr
-    # a fault that touched nothing proves nothing
-    file.write_text(GOOD.replace("scenario: latency", "scenario: latency, durationSeconds: 1"))
-    done = cli("run", str(file), "--wait", "-o", "json", peer=cluster["node-1"])
-    assert done.returncode == 4, done.stdout + done.stderr
-    assert json.loads(done.stdout)
+    # A fault that touched nothing proves nothing.
+    file.write_text(VALID_DOCUMENT.replace("scenario: latency", "scenario: latency, durationSeconds: 1"))
+    process = cli("run", str(file), "--wait", "-o", "json", peer=cluster["node-1"])
+    assert process.returncode == 4, process.stdout + process.stderr
+    assert json.loads(process.stdout)

@@ -1,5 +1,7 @@
-"""examples/compose and its page of the documentation: the same commands and settings as there, as processes of this
-machine instead of containers."""
+"""Tests of examples/compose and its documentation page.
+
+The tests use the same commands and settings, but run local processes instead of containers.
+"""
 
 from __future__ import annotations
 
@@ -22,37 +24,38 @@ from tests.support.terminal import UserTerminal, accepts_connections
 
 EXAMPLE: Final = REPOSITORY_ROOT / "examples" / "compose"
 PROGRAMS: Final = {"redis:7": "redis-server --port 6379 --save ''", "raftchaos": "raftchaos"}
-"""What the images run, with the command of the service behind it."""
+"""The entry point of each image. The service's command is appended to it."""
 PORTS: Final = {"redis": "6379", "chaos": "16379", "shop": "8080"}
 
 
 class Compose:
-    """What `docker compose` does with the example, as far as its page uses it."""
+    """An emulation of `docker compose` that covers what the page does with the example."""
 
     def __init__(self, terminal: UserTerminal) -> None:
-        self.terminal, self.folder = terminal, terminal.folder / "compose"
+        self.terminal = terminal
+        self.folder = terminal.folder / "compose"
         shutil.copytree(EXAMPLE, self.folder)
         for file in (self.folder / "shop.py", *self.folder.glob("chaos/*")):
             file.write_text(self.here(file.read_text()))
-        # in its container the peer has the usual ports for itself
+        # In its container, the peer would have the default ports to itself.
         with (self.folder / "chaos" / "peer.yaml").open("a") as settings:
             settings.write(terminal.here("listen: 127.0.0.1:7480\nraft-listen: 127.0.0.1:7481\n"))
         self.started: dict[str, tuple[str, subprocess.Popen[bytes]]] = {}
 
     def here(self, text: str) -> str:
-        """The text with the addresses of this machine for those of the containers."""
+        """Replace the containers' addresses in the text with local ones."""
         return self.terminal.here(re.sub(rf"\b(?:{'|'.join(PORTS)}):(?=\d)", "127.0.0.1:", text))
 
     def up(self, **variables: str) -> None:
-        """Starts the services, those that they depend on first; one whose settings have changed starts again."""
+        """Start the services, dependencies first. Restart a service whose settings have changed."""
         text = (EXAMPLE / "compose.yaml").read_text()
-        text = re.sub(r"\$\{(\w+):-(.*?)\}", lambda found: variables.get(found[1], found[2]), text)
+        text = re.sub(r"\$\{(\w+):-(.*?)\}", lambda match: variables.get(match[1], match[2]), text)
         services: dict[str, Any] = yaml.safe_load(text)["services"]
         assert services.keys() == PORTS.keys()
-        for name in sorted(services, key=lambda name: len(_needed(services, name))):
-            line = self.here(self._line(services[name]))
-            before, process = self.started.get(name, ("", None))
-            if line == before:
+        for name in sorted(services, key=lambda name: len(_with_dependencies(services, name))):
+            line = self.here(self._command_line(services[name]))
+            previous_line, process = self.started.get(name, ("", None))
+            if line == previous_line:
                 continue
             if process is not None:
                 process.kill()
@@ -61,8 +64,8 @@ class Compose:
             self.started[name] = line, self.terminal.endless[-1][1]
             wait_until(lambda port=PORTS[name]: _listens(self.terminal.ports[port]), 60, f"{name} listens")
 
-    def _line(self, service: dict[str, Any]) -> str:
-        """The command of a service, with its environment and in its folder."""
+    def _command_line(self, service: dict[str, Any]) -> str:
+        """Return the shell command of a service, with its environment and its volumes."""
         words = [*shlex.split(PROGRAMS.get(service["image"], "")), *service.get("command", [])]
         line = shlex.join(["env", *(f"{key}={value}" for key, value in service.get("environment", {}).items()), *words])
         for volume in service.get("volumes", ()):
@@ -71,11 +74,11 @@ class Compose:
             line = line.replace(target, str(self.folder / source))
         return line
 
-    def typed(self, line: str) -> str:
-        """What a line of the page says."""
+    def run_command(self, line: str) -> str:
+        """Run a command of the page and return its output."""
         variables, _, command = line.rpartition("docker compose ")
         if command == "up --detach --wait":
-            self.up(**dict(one.split("=") for one in variables.split()))
+            self.up(**dict(assignment.split("=") for assignment in variables.split()))
             return ""
         if command.startswith("exec chaos "):
             return self.terminal.type(f"cd compose/chaos; {command.removeprefix('exec chaos ')}; true")
@@ -83,9 +86,11 @@ class Compose:
         return self.terminal.type(line)
 
 
-def _needed(services: dict[str, Any], name: str) -> set[str]:
-    """The services that must start before this one."""
-    return {name}.union(*(_needed(services, one) for one in services[name].get("depends_on", ())))
+def _with_dependencies(services: dict[str, Any], name: str) -> set[str]:
+    """Return this service and all services that must start before it."""
+    return {name}.union(
+        *(_with_dependencies(services, dependency) for dependency in services[name].get("depends_on", ()))
+    )
 
 
 def _listens(port: str) -> bool:
@@ -105,8 +110,8 @@ def compose(tmp_path: Path) -> Iterator[Compose]:
 def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -> None:
     first, *lines, last = shell_commands(read_page("how-to/docker-compose"))
     assert (first, last) == ("cd examples/compose", "docker compose down")
-    told = [said for line in lines if (said := compose.typed(line))]
-    assert [re.findall(r"Welcome, customer 1!|verdict \w+", one) for one in told] == [
+    outputs = [output for line in lines if (output := compose.run_command(line))]
+    assert [re.findall(r"Welcome, customer 1!|verdict \w+", output) for output in outputs] == [
         ["Welcome, customer 1!"],
         ["verdict passed"],
         ["verdict failed"],

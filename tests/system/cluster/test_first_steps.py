@@ -1,5 +1,7 @@
-"""A newcomer has the source, an empty machine, and only the README: he types what it says, with a service of his own
-that needs Redis, and gets verdicts."""
+"""Tests of a newcomer's first steps, with only the source, an empty machine and the README.
+
+The tests type the README's commands against a service that needs Redis, and expect verdicts.
+"""
 
 from __future__ import annotations
 
@@ -30,52 +32,56 @@ README = (REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8")
 
 @pytest.fixture
 def terminal(tmp_path: Path) -> Iterator[UserTerminal]:
-    made = UserTerminal(tmp_path)
-    yield made
-    made.close()
+    user_terminal = UserTerminal(tmp_path)
+    yield user_terminal
+    user_terminal.close()
 
 
-def typed(terminal: UserTerminal, command: str, *answers: str) -> str:
-    """What a command says to somebody who answers its questions in a terminal."""
-    ours, theirs = os.openpty()
+def run_interactively(terminal: UserTerminal, command: str, *answers: str) -> str:
+    """Run a command in a pseudo-terminal, answer its prompts and return its output."""
+    controller, device = os.openpty()
     process = subprocess.Popen(
-        ["bash", "-c", command], cwd=terminal.folder, env=terminal.environment, stdin=theirs, stdout=theirs,
-        stderr=theirs,
-    )  # fmt: skip
-    os.close(theirs)
-    os.write(ours, "".join(f"{answer}\n" for answer in answers).encode())
-    said = b""
+        ["bash", "-c", command],
+        cwd=terminal.folder,
+        env=terminal.environment,
+        stdin=device,
+        stdout=device,
+        stderr=device,
+    )
+    os.close(device)
+    os.write(controller, "".join(f"{answer}\n" for answer in answers).encode())
+    output = b""
     try:
-        while piece := os.read(ours, 4096):
-            said += piece
-    except OSError:  # how Linux tells the end of a terminal
+        while chunk := os.read(controller, 4096):
+            output += chunk
+    except OSError:  # Linux signals the end of a terminal this way.
         pass
     finally:
-        os.close(ours)
-    assert process.wait(60) == 0, said.decode()
-    return said.decode().replace("\r\n", "\n")
+        os.close(controller)
+    assert process.wait(60) == 0, output.decode()
+    return output.decode().replace("\r\n", "\n")
 
 
-def new_machine(terminal: UserTerminal) -> None:
-    """Has the files of the repository, and only the programs of the system."""
+def simulate_new_machine(terminal: UserTerminal) -> None:
+    """Give the terminal a copy of the repository's files, and only the system's programs."""
     copy = 'git ls-files -z | tar --create --null --files-from=- | tar --extract --directory="$0"'
     subprocess.run(["bash", "-o", "pipefail", "-c", copy, terminal.folder], cwd=REPOSITORY_ROOT, check=True)
     terminal.environment["PATH"] = "/usr/sbin:/usr/bin:/sbin:/bin"
     terminal.environment.pop("VIRTUAL_ENV", None)
 
 
-@pytest.mark.timeout(1200)  # it installs everything, from the package index
+@pytest.mark.timeout(1200)  # The test installs everything from the package index.
 def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
     demo, tests = shell_commands(page_section(README, "See it"))
     assert tests == "make test"
-    new_machine(terminal)
+    simulate_new_machine(terminal)
     assert "No fault left behind" in terminal.type(demo, seconds=900)
     terminal.environment["PATH"] = f"{terminal.folder}/.venv/bin:{terminal.environment['PATH']}"  # what `activate` does
-    own_service(terminal, tmp_path)
+    follow_own_service_section(terminal, tmp_path)
 
 
-def own_service(terminal: UserTerminal, folder: Path) -> None:
-    """Does what the README says for one's own service. Nobody starts a peer."""
+def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
+    """Follow the README's section about the user's own service, without starting a peer explicitly."""
     activate, init, start, slow = shell_commands(page_section(README, "Your own service"))
     assert activate == "source .venv/bin/activate"
     terminal.environment.pop("RAFTCHAOS_PEER")
@@ -84,17 +90,17 @@ def own_service(terminal: UserTerminal, folder: Path) -> None:
     program = (sys.executable, "-c", REDIS_BACKED_SERVICE, str(port))
     with redis(folder) as database:
         with running_server(folder, port, *program, str(database)):
-            assert probe(port)[2] == 200  # so it is connected
-            said = typed(terminal, init, f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
-        assert re.search(rf"1 +127\.0\.0\.1:{database} +Redis +your service is connected", said), said
+            assert probe(port)[2] == 200  # This makes the service connect to Redis.
+            output = run_interactively(terminal, init, f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
+        assert re.search(rf"1 +127\.0\.0\.1:{database} +Redis +your service is connected", output), output
         file = terminal.folder / "chaos" / "peer.yaml"
         settings = yaml.safe_load(file.read_text())
         (proxy,) = settings["proxies"]
-        assert f"{proxy['listen']} instead of 127.0.0.1:{database} (redis)" in said
-        assert start in said
-        assert slow in said
+        assert f"{proxy['listen']} instead of 127.0.0.1:{database} (redis)" in output
+        assert start in output
+        assert slow in output
         ports = {name: f"127.0.0.1:{free_port()}" for name in ("listen", "raft-listen")}
-        file.write_text(json.dumps({**settings, **ports}))  # the usual ones belong to whoever works on this machine
+        file.write_text(json.dumps({**settings, **ports}))  # The default ports may be in use on this machine.
 
         assert f"redis is at {proxy['listen']}" in terminal.type(f"{start} 2>&1")
         with running_server(folder, port, *program, proxy["listen"].rpartition(":")[2]):
@@ -105,35 +111,39 @@ def own_service(terminal: UserTerminal, folder: Path) -> None:
             assert "look for an unhandled error" in failed
 
 
-def test_doctor_takes_a_running_peer_for_no_obstacle(terminal: UserTerminal, raftchaos: Chaos) -> None:
+def test_doctor_does_not_report_the_ports_of_a_running_peer(terminal: UserTerminal, raftchaos: Chaos) -> None:
     (terminal.folder / "peer.yaml").write_text(f"listen: {raftchaos.peer}\n")
     terminal.environment.pop("RAFTCHAOS_PEER")
-    with raftchaos.fault("cpu_load", {"workers": 1, "percent": 5}):  # so no other experiment should begin now
-        for named in ("", f" --peer {raftchaos.peer}"):
-            told = json.loads(terminal.type(f"raftchaos doctor --config peer.yaml -o json{named}"))
-            assert "ports" not in [one["name"] for one in told["checks"]]
+    # While this fault is active, no other experiment should begin.
+    with raftchaos.fault("cpu_load", {"workers": 1, "percent": 5}):
+        for peer_option in ("", f" --peer {raftchaos.peer}"):
+            report = json.loads(terminal.type(f"raftchaos doctor --config peer.yaml -o json{peer_option}"))
+            assert "ports" not in [check["name"] for check in report["checks"]]
 
 
 @pytest.fixture
 def two_hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
-    made = TwoHosts()
-    yield made
-    made.close()
+    hosts = TwoHosts()
+    yield hosts
+    hosts.close()
 
 
 def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, two_hosts: TwoHosts) -> None:
-    """`here` is the machine, `there` the container, one port of which Docker publishes. The peer starts as it was
-    written: this machine has all its ports."""
-    machine, container = two_hosts.HERE[0], two_hosts.THERE[0]
+    """`here` is the machine, and `there` is the container, which has one port published by Docker.
+
+    The peer starts with the generated configuration unchanged, because all ports of this machine are free.
+    """
+    machine = two_hosts.HERE[0]
+    container = two_hosts.THERE[0]
     published = free_port()
     options = ["-proto", "tcp", "-host-port", str(published), "-container-ip", container, "-container-port", "80"]
     two_hosts.start("bash", "-c", 'exec -a /usr/bin/docker-proxy sh -c "read end" "$@"', "bash", "sh", *options)
     here = f"ip netns exec {two_hosts.here} raftchaos"
     dependency = f"{container}:{PORT}"
-    said = terminal.type(f"{here} init --service 127.0.0.1:{published} --depends-on {dependency} --below-ms 500")
+    output = terminal.type(f"{here} init --service 127.0.0.1:{published} --depends-on {dependency} --below-ms 500")
     proxy = PORT + 10_000
-    assert f"{machine}:{proxy} instead of {dependency}" in said
+    assert f"{machine}:{proxy} instead of {dependency}" in output
     terminal.start(f"{here} peer --config chaos/peer.yaml")
 
     def relayed() -> bool:

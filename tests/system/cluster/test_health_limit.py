@@ -1,4 +1,7 @@
-"""`abortOnHealthBelow` on real peers: a sick service ends the experiment, one that nobody sees begins none."""
+"""Tests of `abortOnHealthBelow` on real peers.
+
+An unhealthy service aborts the experiment, and a service of unknown health prevents it from starting.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from tests.support.processes.http_traffic import Upstream
 
 
 def slow_for(seconds: float, limit: float) -> dict[str, object]:
-    """A document that slows the proxy `web` a little, and gives up when a target is not well."""
+    """Return an experiment that slows the proxy `web` slightly and aborts when a target is unhealthy."""
     step = {
         "name": "slow",
         "scenario": "latency",
@@ -19,7 +22,9 @@ def slow_for(seconds: float, limit: float) -> dict[str, object]:
     return orchestration("parallel", [step], safety={"abortOnHealthBelow": limit})
 
 
-def test_a_service_that_gets_sick_ends_the_experiment(cluster: Cluster, shop: Shop, upstream: Upstream) -> None:
+def test_a_service_that_becomes_unhealthy_aborts_the_experiment(
+    cluster: Cluster, shop: Shop, upstream: Upstream
+) -> None:
     shop.start(2)
     task = cluster.submit(slow_for(300, limit=80))
     wait_until(lambda: len(cluster["node-1"].get("/api/v1/faults/active")["faults"]) == 1, 30, "the fault is on")
@@ -37,7 +42,7 @@ def test_a_service_that_gets_sick_ends_the_experiment(cluster: Cluster, shop: Sh
     shop.wait_clean()
 
 
-def test_nothing_is_done_to_a_service_of_which_nobody_can_tell_how_it_is(cluster: Cluster, shop: Shop) -> None:
+def test_no_fault_is_injected_while_the_health_is_unknown(cluster: Cluster, shop: Shop) -> None:
     cluster.start(1, shop.proxies)
     task = cluster.submit(slow_for(300, limit=80))
     view = cluster.wait_task(task, 60)

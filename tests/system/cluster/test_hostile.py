@@ -1,4 +1,4 @@
-"""Whoever connects to the Raft port without being a peer changes nothing and is logged once."""
+"""Tests that a connection to the Raft port from a non-peer changes nothing and is logged once."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_un
 
 
 class Bomb:
-    """Unpickling it would create a file."""
+    """An object that creates a file when it is unpickled."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -23,8 +23,8 @@ class Bomb:
         return os.system, (f"touch {self.path}",)
 
 
-def closed(sock: socket.socket, seconds: float) -> bool:
-    """Whether the other side closes the connection within that time."""
+def is_closed_within(sock: socket.socket, seconds: float) -> bool:
+    """Return whether the other side closes the connection within that time."""
     sock.settimeout(seconds)
     try:
         while sock.recv(4096):
@@ -36,8 +36,11 @@ def closed(sock: socket.socket, seconds: float) -> bool:
     return True
 
 
-def view(peer: PeerProcess) -> tuple[object, ...]:
-    """What no stranger may change. A busy machine may hold an election meanwhile, so not who leads."""
+def membership(peer: PeerProcess) -> tuple[object, ...]:
+    """Return the state that an intruder must not change.
+
+    The leader is left out, because a busy machine may hold an election at any time.
+    """
     nodes = [(node["name"], node["incarnation"]) for node in peer.get("/api/v1/nodes")["nodes"]]
     return tuple(peer.status()["quorum"]["voters"]), tuple(nodes)
 
@@ -45,7 +48,7 @@ def view(peer: PeerProcess) -> tuple[object, ...]:
 def test_nonsense_on_the_raft_port_changes_nothing(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start(3)
     victim = cluster.leader()
-    before = view(victim)
+    before = membership(victim)
     marker = tmp_path / "executed"
     bomb = pickle.dumps(Bomb(marker))
     payloads = {
@@ -57,33 +60,33 @@ def test_nonsense_on_the_raft_port_changes_nothing(cluster: Cluster, tmp_path: P
         "two gibibytes announced, other order": struct.pack("<I", 2**31) + b"x" * 64,
     }
     addresses = []
-    for what, payload in payloads.items():
+    for description, payload in payloads.items():
         with socket.create_connection(("127.0.0.1", victim.raft), timeout=5) as sock:
             addresses.append(f"127.0.0.1:{sock.getsockname()[1]}")
             sock.sendall(payload)
-            assert closed(sock, limits.HANDSHAKE_TIMEOUT * 3), what
+            assert is_closed_within(sock, limits.HANDSHAKE_TIMEOUT * 3), description
     with socket.create_connection(("127.0.0.1", victim.raft), timeout=5) as silent:
         addresses.append(f"127.0.0.1:{silent.getsockname()[1]}")
-        assert closed(silent, limits.HANDSHAKE_TIMEOUT * 3), "a silent connection is closed"
+        assert is_closed_within(silent, limits.HANDSHAKE_TIMEOUT * 3), "a silent connection is closed"
     assert not marker.exists()
-    assert view(victim) == before
-    said = victim.output().splitlines()
+    assert membership(victim) == before
+    log_lines = victim.output().splitlines()
     for address in addresses:
-        assert len([line for line in said if "Raft port" in line and address in line]) == 1, address
+        assert len([line for line in log_lines if "Raft port" in line and address in line]) == 1, address
 
 
 def test_many_silent_connections_do_not_keep_peers_out(cluster: Cluster) -> None:
     cluster.start(2)
     victim = cluster.leader()
-    crowd = [
+    silent_sockets = [
         socket.create_connection(("127.0.0.1", victim.raft), timeout=5) for _ in range(limits.MAX_OPEN_HANDSHAKES * 2)
     ]
     try:
-        began = time.monotonic()
+        start = time.monotonic()
         cluster.add("node-3", victim)
         cluster.wait_ready()
-        assert time.monotonic() - began < 40
+        assert time.monotonic() - start < 40
     finally:
-        for sock in crowd:
+        for sock in silent_sockets:
             sock.close()
     wait_until(lambda: len(victim.status()["quorum"]["reachable"]) == 3, 10, "all three are connected")

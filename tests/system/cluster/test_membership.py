@@ -1,4 +1,4 @@
-"""Forming, joining, restarting, leaving."""
+"""Tests of forming a cluster, and of peers that join, restart and leave."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.processes.cluster_driver import (
 )
 
 
-def names(peer: PeerProcess) -> dict[str, str]:
+def node_statuses(peer: PeerProcess) -> dict[str, str]:
     return {node["name"]: node["status"] for node in peer.get("/api/v1/nodes")["nodes"]}
 
 
@@ -46,7 +46,7 @@ def test_restart_of_each_peer(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
 
     def incarnation(name: str) -> int:
-        return next(n["incarnation"] for n in cluster[name].get("/api/v1/nodes")["nodes"] if n["name"] == name)
+        return next(node["incarnation"] for node in cluster[name].get("/api/v1/nodes")["nodes"] if node["name"] == name)
 
     for name in ("node-1", "node-2", "node-3"):
         peer = cluster[name]
@@ -63,7 +63,7 @@ def test_restart_of_each_peer(cluster: Cluster, shop: Shop) -> None:
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_restart_of_all_peers_at_once(cluster: Cluster, shop: Shop, how: str) -> None:
     shop.start(3)
-    done = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)["id"]
+    finished_task = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)["id"]
     for peer in cluster.running():
         if how == "kill":
             peer.kill()
@@ -73,7 +73,7 @@ def test_restart_of_all_peers_at_once(cluster: Cluster, shop: Shop, how: str) ->
         peer.start()
     cluster.wait_ready()
     for peer in cluster.running():
-        assert peer.get(f"/api/v1/tasks/{done}")["verdict"] == "observed"
+        assert peer.get(f"/api/v1/tasks/{finished_task}")["verdict"] == "observed"
     view = cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)])), 30)
     assert view["verdict"] == "observed", view
 
@@ -85,15 +85,15 @@ def test_a_peer_whose_data_directory_is_gone_is_a_new_member(cluster: Cluster) -
     for child in victim.children():
         child.kill()
     shutil.rmtree(victim.data)
-    # under its old name it is refused: it may have voted
+    # The peer is refused under its old name, because it may have voted.
     victim.start(cluster["node-1"].api)
     assert victim.wait_exit() == 5, victim.output()
     assert "node remove" in victim.output()
     assert "Traceback" not in victim.output()
-    # once the old one is removed, the name is free
-    wait_until(lambda: names(cluster["node-1"]).get("node-3") == "failed", 20, "node-3 is failed")
+    # Once the old member is removed, the name is free.
+    wait_until(lambda: node_statuses(cluster["node-1"]).get("node-3") == "failed", 20, "node-3 is failed")
     cluster["node-1"].delete("/api/v1/nodes/node-3", timeout=10)
-    wait_until(lambda: "node-3" not in names(cluster["node-2"]), 10, "node-3 is removed")
+    wait_until(lambda: "node-3" not in node_statuses(cluster["node-2"]), 10, "node-3 is removed")
     victim.start(cluster["node-1"].api)
     cluster.wait_ready()
     assert len(cluster["node-1"].status()["quorum"]["voters"]) == 3
@@ -115,16 +115,16 @@ def test_drain_and_remove(cluster: Cluster, shop: Shop) -> None:
     assert view["targets"] == ["node-1", "node-2"]
     assert len(shop.gaps("node-3")) == before
     cluster["node-2"].delete("/api/v1/nodes/node-3", timeout=10)
-    wait_until(lambda: "node-3" not in names(cluster["node-1"]), 10, "node-3 is removed")
+    wait_until(lambda: "node-3" not in node_statuses(cluster["node-1"]), 10, "node-3 is removed")
     assert len(cluster["node-1"].status()["quorum"]["voters"]) == 2
-    # a removed peer is told, and ends with a clear message
+    # A removed peer learns of its removal, and exits with a clear message.
     assert cluster["node-3"].wait_exit(30) == 5, cluster["node-3"].output()[-2000:]
     assert "removed" in cluster["node-3"].output()
-    # and it does not come back by itself, whatever its command line says
+    # It does not rejoin by itself, whatever its command line says.
     cluster["node-3"].start(cluster["node-1"].api)
     assert cluster["node-3"].wait_exit(30) == 5, cluster["node-3"].output()[-2000:]
     cluster["node-3"].wait_childless()
-    assert names(cluster["node-1"]).keys() == {"node-1", "node-2"}
+    assert node_statuses(cluster["node-1"]).keys() == {"node-1", "node-2"}
 
 
 def test_a_removal_that_would_stop_the_rest_changes_nothing(cluster: Cluster) -> None:
@@ -136,16 +136,16 @@ def test_a_removal_that_would_stop_the_rest_changes_nothing(cluster: Cluster) ->
     with pytest.raises(ApiError) as refused:
         leader.delete(f"/api/v1/nodes/{other.name}", timeout=10)
     assert refused.value.status == 409
-    assert other.name in names(leader)
-    wait_until(lambda: names(leader)[dead.name] == "failed", 20, "the dead peer is failed")
+    assert other.name in node_statuses(leader)
+    wait_until(lambda: node_statuses(leader)[dead.name] == "failed", 20, "the dead peer is failed")
     leader.delete(f"/api/v1/nodes/{dead.name}", timeout=10)
     assert leader.status()["quorum"]["voters"] == sorted([leader.name, other.name])
 
 
-def test_a_joiner_that_is_killed_half_way_stands_in_nobodys_way(cluster: Cluster) -> None:
+def test_a_peer_that_is_killed_while_joining_blocks_no_membership_change(cluster: Cluster) -> None:
     cluster.start(2)
     joiner = cluster.add("node-3", cluster["node-1"])
-    wait_until(lambda: "node-3" in names(cluster["node-1"]), 20, "its name is in the registry", 0.005)
+    wait_until(lambda: "node-3" in node_statuses(cluster["node-1"]), 20, "its name is in the registry", 0.005)
     joiner.kill()
     cluster["node-1"].delete("/api/v1/nodes/node-2", timeout=10)
     joiner.start(cluster["node-1"].api)
@@ -161,4 +161,4 @@ def test_the_leader_can_be_removed(cluster: Cluster) -> None:
     others[0].delete(f"/api/v1/nodes/{leader.name}", timeout=10)
     assert leader.wait_exit(30) == 5
     assert cluster.leader(among=others) in others
-    wait_until(lambda: leader.name not in names(others[1]), 10, "it left the registry")
+    wait_until(lambda: leader.name not in node_statuses(others[1]), 10, "it left the registry")

@@ -1,4 +1,4 @@
-"""/metrics of real peers that run an experiment: complete, valid, and moved by what really happened."""
+"""Tests that /metrics of real peers is complete and valid, and reflects what happens in an experiment."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.processes.cluster_driver import (
 
 Samples = dict[str, dict[tuple[tuple[str, str], ...], float]]
 
-STILL: Final = {
+UNCHANGED: Final = {
     "raftchaos_node_drained": "nobody drains a node here",
     "raftchaos_halted": "nobody halts",
     "raftchaos_insecure": "the peers have certificates",
@@ -57,28 +57,28 @@ STILL: Final = {
     "raftchaos_notices_dropped_total": "as above",
     "raftchaos_audit_lost_total": "the disk takes every line",
 }
-"""Families that are exported, and of which a short experiment that goes well moves nothing."""
+"""The exported families that a short, successful experiment does not change, each with the reason."""
 
 
 def scrape(peer: PeerProcess) -> Samples:
-    """The values of each family by their labels, buckets and sums left out. Each family must stand once."""
+    """Return each family's values by label set, without buckets and sums. A family must appear only once."""
     families = list(text_string_to_metric_families(peer.get("/metrics")))
     names = [family.name + ("_total" if family.type == "counter" else "") for family in families]
     assert len(set(names)) == len(names)
-    found: Samples = {}
+    values: Samples = {}
     for name, family in zip(names, families, strict=True):
-        kept = [one for one in family.samples if family.type != "histogram" or one.name.endswith("_count")]
-        found[name] = {tuple(sorted(one.labels.items())): one.value for one in kept}
-    return found
+        samples = [sample for sample in family.samples if family.type != "histogram" or sample.name.endswith("_count")]
+        values[name] = {tuple(sorted(sample.labels.items())): sample.value for sample in samples}
+    return values
 
 
 def total(samples: Iterable[Samples], name: str, **labels: str) -> float:
-    """The sum of a family's values with these labels, over all peers."""
+    """Return the sum of a family's values with these labels, over all peers."""
     return sum(
         value
-        for one in samples
-        for found, value in one[name].items()
-        if labels.items() <= dict(found).items() and not math.isnan(value)
+        for peer_samples in samples
+        for label_pairs, value in peer_samples[name].items()
+        if labels.items() <= dict(label_pairs).items() and not math.isnan(value)
     )
 
 
@@ -104,9 +104,9 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
     peers = cluster.running()
     during = wait_until(
         lambda: (
-            (seen := [scrape(peer) for peer in peers])
-            and total(seen, "raftchaos_observed_faults", fault="latency") == 3
-            and seen
+            (scrapes := [scrape(peer) for peer in peers])
+            and total(scrapes, "raftchaos_observed_faults", fault="latency") == 3
+            and scrapes
         ),
         15,
         "each peer has read its fault back",
@@ -118,23 +118,23 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
     assert total(during, "raftchaos_blast_radius_nodes") == 3 * 3
     assert total(during, "raftchaos_raft_link") == 3 * 2
     assert total(during, "raftchaos_raft_quorum_margin") == 3
-    assert 0 < max(one["raftchaos_lease_age_seconds"][()] for one in during) < 3
+    assert 0 < max(peer_samples["raftchaos_lease_age_seconds"][()] for peer_samples in during) < 3
     view = cluster.wait_task(task, 40)
     assert view["verdict"] == "observed", view
     leader = cluster.leader()
     leader.kill()
-    left = [peer for peer in peers if peer is not leader]
-    next(one for one in left[0].children() if "raftchaos.analytics.analyst" in command_line_of(one)).kill()
-    wait_until(lambda: cluster.leader(among=left), 15, "another one leads")
+    survivors = [peer for peer in peers if peer is not leader]
+    next(child for child in survivors[0].children() if "raftchaos.analytics.analyst" in command_line_of(child)).kill()
+    wait_until(lambda: cluster.leader(among=survivors), 15, "another one leads")
     after = wait_until(
         lambda: (
-            (seen := [scrape(peer) for peer in left])
-            and total(seen, "raftchaos_leader_changes_total") >= 2
-            and total(seen, "raftchaos_endpoint_affected_total") > 0
-            and total(seen, "raftchaos_process_restarts_total", component="analyst") == 1
-            and total(seen, "raftchaos_health_score", component="total") > 0
-            and not total(seen, "raftchaos_observed_faults")
-            and seen
+            (scrapes := [scrape(peer) for peer in survivors])
+            and total(scrapes, "raftchaos_leader_changes_total") >= 2
+            and total(scrapes, "raftchaos_endpoint_affected_total") > 0
+            and total(scrapes, "raftchaos_process_restarts_total", component="analyst") == 1
+            and total(scrapes, "raftchaos_health_score", component="total") > 0
+            and not total(scrapes, "raftchaos_observed_faults")
+            and scrapes
         ),
         40,
         "the change was counted, and nothing is on",
@@ -146,23 +146,23 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
     assert total(after, "raftchaos_rate_limit_violations_total") > 0
     delayed = total(after, "raftchaos_latency_injected_seconds")
     assert 0 < delayed <= total(after, "raftchaos_latency_observed_seconds")
-    names = {peer.name: f"GET /{peer.name}" for peer in left}
-    for peer, samples in zip(left, after, strict=True):
+    names = {peer.name: f"GET /{peer.name}" for peer in survivors}
+    for peer, samples in zip(survivors, after, strict=True):
         assert total([samples], "raftchaos_endpoint_affected_total", endpoint=names[peer.name]) >= delayed / 4
     require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
-    text = left[0].get("/metrics")
-    done = subprocess.run(
+    text = survivors[0].get("/metrics")
+    promtool = subprocess.run(
         ["promtool", "check", "metrics"], input=text, capture_output=True, text=True, timeout=30, check=False
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert promtool.returncode == 0, promtool.stdout + promtool.stderr
 
 
 def assert_moved(scrapes: list[Samples]) -> None:
-    """Every scrape has the families of the catalogue and no others; those that are not `STILL` have a value."""
+    """Assert that each scrape has exactly the catalogue's families, and that all but `UNCHANGED` have a value."""
     for samples in scrapes:
         assert set(samples) == {metric.name for metric in METRICS}
     for metric in METRICS:
         values = [value for samples in scrapes for value in samples[metric.name].values()]
         assert values, f"{metric.name} is never exported"
         moved = any(value and not math.isnan(value) for value in values)
-        assert moved or metric.name in STILL, f"{metric.name} never moved"
+        assert moved or metric.name in UNCHANGED, f"{metric.name} never moved"

@@ -1,4 +1,4 @@
-"""The four modes do what they say, as the upstream saw it, and each survives the death of the leader."""
+"""Tests that the four modes behave as documented, as seen by the upstream, and survive the leader's death."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ REPEAT = 20 if os.environ.get("RAFTCHAOS_SOAK") else 1
 
 
 def overlap(a: tuple[float, float], b: tuple[float, float]) -> float:
-    """Seconds that two gaps have in common."""
+    """Return the number of seconds that two gaps overlap."""
     return min(a[1], b[1]) - max(a[0], b[0])
 
 
 def all_gaps(shop: Shop) -> list[tuple[str, tuple[float, float]]]:
-    """Every gap of every node, in the order of their beginnings."""
-    found = [(name, gap) for name in shop.ports for gap in shop.gaps(name)]
-    return sorted(found, key=lambda item: item[1][0])
+    """Return the gaps of all nodes, ordered by their start."""
+    gaps = [(name, gap) for name in shop.ports for gap in shop.gaps(name)]
+    return sorted(gaps, key=lambda item: item[1][0])
 
 
 def parallel_breaks_every_target_at_once_step_by_step(cluster: Cluster, shop: Shop) -> None:
@@ -79,7 +79,7 @@ def two_runs_at_once_follow_one_another(cluster: Cluster, shop: Shop) -> None:
     assert [view["verdict"] for view in views] == ["observed", "observed"], views
     for name in shop.ports:
         gaps = shop.gaps(name)
-        # one proxy is never under two runs at once: they follow one another
+        # Two runs never affect one proxy at the same time, so their durations add up.
         assert sum(end - begin for begin, end in gaps) > 2.4, gaps
     assert max(injection_counts(cluster).values()) == 1
 
@@ -107,7 +107,7 @@ def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, m
     steps = [outage("one", 3, continueOnFailure=True), outage("two", 1.5, continueOnFailure=True)]
     task = cluster.submit(orchestration(mode, steps), others[0])
     wait_until(
-        lambda: any(s.samples and s.samples[-1][2] == 503 for s in shop.samplers.values()),
+        lambda: any(sampler.samples and sampler.samples[-1][2] == 503 for sampler in shop.samplers.values()),
         15,
         "a fault is on somewhere",
     )
@@ -121,8 +121,8 @@ def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, m
     if mode == "sequential":
         gaps = [gap for gap in all_gaps(shop) if gap[0] != leader.name]
         assert all(overlap(a[1], b[1]) <= 0.15 for a, b in itertools.pairwise(gaps) if a[0] != b[0]), gaps
-    # the killed peer comes back and takes part again
+    # The killed peer comes back and takes part again.
     leader.start()
     cluster.wait_ready()
-    again = cluster.submit(orchestration("parallel", [outage("three", 1)]), leader)
-    assert cluster.wait_task(again, 30, leader)["verdict"] == "observed"
+    next_task = cluster.submit(orchestration("parallel", [outage("three", 1)]), leader)
+    assert cluster.wait_task(next_task, 30, leader)["verdict"] == "observed"

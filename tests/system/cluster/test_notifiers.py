@@ -1,4 +1,4 @@
-"""Notices of a real cluster to real receivers: a killed leader loses none, and the audit trail says who did what."""
+"""Tests that a real cluster delivers notices to real receivers, and loses none when the leader is killed."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver
 
 @pytest.fixture
 def hook() -> Iterator[WebhookReceiver]:
-    made = WebhookReceiver()
-    yield made
-    made.close()
+    receiver = WebhookReceiver()
+    yield receiver
+    receiver.close()
 
 
 @pytest.fixture
 def chat() -> Iterator[WebhookReceiver]:
-    made = WebhookReceiver()
-    yield made
-    made.close()
+    receiver = WebhookReceiver()
+    yield receiver
+    receiver.close()
 
 
 def notifiers(folder: Path, hook: WebhookReceiver, chat: WebhookReceiver) -> list[dict[str, str]]:
@@ -47,9 +47,9 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
     try:
         shop.start(3)
         task = cluster.submit(orchestration("parallel", [outage("one", 1)], {"names": ["node-1"]}))
-        headers, told = hook.next()
-        assert (told["kind"], told["task"], told["verdict"]) == ("verdict", task, "observed")
-        assert headers["Raftchaos-Id"] == told["id"]
+        headers, notice = hook.next()
+        assert (notice["kind"], notice["task"], notice["verdict"]) == ("verdict", task, "observed")
+        assert headers["Raftchaos-Id"] == notice["id"]
         assert f"Task {task} has ended" in chat.next()[1]["text"]
         wait_until(
             lambda: _metric(cluster, "raftchaos_notices_waiting") == 0, 10, "both receivers are known to have it"
@@ -65,10 +65,11 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
         hook.before = kill
         other = next(peer for peer in cluster.running() if peer is not leader)
         other.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
-        first, again = hook.next(), hook.next()
-        assert first[1] == again[1]
+        first = hook.next()
+        redelivery = hook.next()
+        assert first[1] == redelivery[1]
         assert (first[1]["kind"], first[1]["reason"]) == ("halted", "smoke")
-        assert first[0]["Raftchaos-Id"] == again[0]["Raftchaos-Id"]
+        assert first[0]["Raftchaos-Id"] == redelivery[0]["Raftchaos-Id"]
         wait_until(lambda: _metric(cluster, "raftchaos_notices_waiting") == 0, 20, "the next leader has told it")
         for peer in cluster.peers.values():
             text = peer.output()
@@ -77,8 +78,8 @@ def test_a_leader_that_is_killed_between_delivery_and_record(
             lines = [json.loads(line) for line in text.splitlines() if line.startswith("{")]
             assert lines
             assert all(line["node"] == peer.name for line in lines)
-        said = [json.loads(line) for line in cluster["node-1"].output().splitlines() if line.startswith("{")]
-        assert any(line.get("task") == task and line.get("run", "").startswith(f"{task}/") for line in said)
+        log_records = [json.loads(line) for line in cluster["node-1"].output().splitlines() if line.startswith("{")]
+        assert any(line.get("task") == task and line.get("run", "").startswith(f"{task}/") for line in log_records)
     finally:
         shop.close()
         cluster.end()

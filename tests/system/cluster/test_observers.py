@@ -1,4 +1,4 @@
-"""Peers without a vote: they join, run experiments, serve users, follow whoever leads, and are promoted by a person."""
+"""Tests of observers: they join, run experiments, serve users, follow any leader and can be promoted."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.processes.http_traffic import Sampler
 OBSERVER = ("--observer",)
 
 
-def observe(cluster: Cluster, name: str, proxies: list[dict[str, str]] | None = None) -> PeerProcess:
+def start_observer(cluster: Cluster, name: str, proxies: list[dict[str, str]] | None = None) -> PeerProcess:
     """Start a peer that joins without a vote."""
     peer = cluster.peers[name] = PeerProcess(name, cluster.root, proxies)
     return peer.start(cluster["node-1"].api, OBSERVER)
@@ -33,36 +33,36 @@ def roles(peer: PeerProcess) -> dict[str, str]:
     return {node["name"]: node["role"] for node in peer.get("/api/v1/nodes")["nodes"]}
 
 
-def behind(leader: PeerProcess, name: str) -> int | None:
-    """How many entries of the log this member has not got yet, by the leader's own count."""
+def entries_behind(leader: PeerProcess, name: str) -> int | None:
+    """Return the number of log entries that this member lacks, according to the leader."""
     nodes: list[dict[str, Any]] = leader.get("/api/v1/nodes")["nodes"]
-    found: int | None = next(node["behind"] for node in nodes if node["name"] == name)
-    return found
+    entries: int | None = next(node["behind"] for node in nodes if node["name"] == name)
+    return entries
 
 
 def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
-    observer = observe(cluster, "node-4", shop.proxies("node-4"))
+    observer = start_observer(cluster, "node-4", shop.proxies("node-4"))
     cluster.wait_ready()
     shop.samplers["node-4"] = Sampler(shop.ports["node-4"], "/node-4")
     assert roles(observer) == {**dict.fromkeys(("node-1", "node-2", "node-3"), "voter"), "node-4": "observer"}
     status = observer.status()
     assert (status["role"], status["observers"]) == ("observer", ["node-4"])
     assert status["quorum"]["voters"] == ["node-1", "node-2", "node-3"]
-    # it is asked to run something, and to write that down; its leader dies meanwhile
+    # The observer accepts a task and runs it. Meanwhile the leader dies.
     task = cluster.submit(orchestration("parallel", [outage("one", 4)], {"names": ["node-4"]}), observer)
     wait_until(lambda: observer.status()["activeFaults"], 15, "its fault is on")
     leader = cluster.leader()
     leader.kill()
-    new = cluster.leader(among=[peer for peer in cluster.running() if peer is not leader])
-    assert new is not observer
+    new_leader = cluster.leader(among=[peer for peer in cluster.running() if peer is not leader])
+    assert new_leader is not observer
     view = cluster.wait_task(task, 30, observer)
     assert (view["status"], view["verdict"]) == ("completed", "observed"), view
-    assert observer.get("/api/v1/status?consistency=strong")["leader"] == new.name
-    again = cluster.submit(orchestration("parallel", [outage("two", 1)], {"names": ["node-4"]}), observer)
-    assert cluster.wait_task(again, 30, observer)["verdict"] == "observed"
-    # it has no vote: with one voter of three left nothing is written, whoever else is there
-    new.kill()
+    assert observer.get("/api/v1/status?consistency=strong")["leader"] == new_leader.name
+    next_task = cluster.submit(orchestration("parallel", [outage("two", 1)], {"names": ["node-4"]}), observer)
+    assert cluster.wait_task(next_task, 30, observer)["verdict"] == "observed"
+    # An observer has no vote: with one of three voters left, nothing can be written.
+    new_leader.kill()
     wait_until(lambda: not observer.status()["quorum"]["hasQuorum"], 15, "it knows that there is no majority")
     with pytest.raises(ApiError) as refused:
         cluster.submit(orchestration("parallel", [outage("three", 1)]), observer)
@@ -74,29 +74,29 @@ def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Clust
 def test_an_observer_is_promoted_restarted_and_removed(cluster: Cluster) -> None:
     cluster.start(2)
     for name in ("node-3", "node-4"):
-        observe(cluster, name)
+        start_observer(cluster, name)
     cluster.wait_ready()
-    # by an entry for a moment, whenever one was just written
-    wait_until(lambda: behind(cluster.leader(), "node-3") == 0, 10, "node-3 has the whole log")
+    # An observer briefly lags by one entry after each write.
+    wait_until(lambda: entries_behind(cluster.leader(), "node-3") == 0, 10, "node-3 has the whole log")
     assert cluster["node-4"].cli("node", "promote", "node-3").returncode == 0
     expected = {"node-1": "voter", "node-2": "voter", "node-3": "voter", "node-4": "observer"}
     wait_until(lambda: roles(cluster["node-4"]) == expected, 10, "node-3 votes")
     unknown = cluster["node-4"].cli("node", "promote", "node-9")
     assert unknown.returncode != 0
     assert "node-9" in unknown.stderr
-    # a restart finds what it is in its data, whatever the command line says
+    # After a restart, a peer takes its role from its data, whatever the command line says.
     for name in ("node-3", "node-4"):
         cluster[name].stop()
     cluster["node-3"].start(cluster["node-1"].api, OBSERVER)
     cluster["node-4"].start()
     cluster.wait_ready()
     assert roles(cluster["node-3"]) == expected
-    # the promoted one counts: without it and another one there is no majority
+    # The promoted peer counts toward the majority.
     cluster["node-2"].kill()
     wait_until(lambda: cluster["node-1"].ready() and cluster["node-3"].ready(), 15, "two of three are enough")
     cluster["node-2"].start()
     cluster.wait_ready()
-    # an observer that is removed ends; its name is free for another data directory after that only
+    # A removed observer exits. Another data directory can use its name only after the removal.
     cluster["node-4"].kill()
     for child in cluster["node-4"].children():
         child.kill()
@@ -115,11 +115,11 @@ def test_an_observer_is_promoted_restarted_and_removed(cluster: Cluster) -> None
 def test_observers_may_be_many_and_are_shown(cluster: Cluster) -> None:
     cluster.start(1)
     for number in range(2, 6):
-        observe(cluster, f"node-{number}")
+        start_observer(cluster, f"node-{number}")
     cluster.wait_ready()
-    shown = cluster["node-3"].cli("node", "list", "-o", "json")
-    found: list[dict[str, Any]] = json.loads(shown.stdout)["nodes"]
-    assert [node["role"] for node in found] == ["voter", *["observer"] * 4]
+    listing = cluster["node-3"].cli("node", "list", "-o", "json")
+    nodes: list[dict[str, Any]] = json.loads(listing.stdout)["nodes"]
+    assert [node["role"] for node in nodes] == ["voter", *["observer"] * 4]
     assert "observer" in cluster["node-3"].cli("status").stdout
     metrics = cluster["node-3"].get("/metrics")
     assert "raftchaos_raft_observers 4.0" in metrics
@@ -132,5 +132,5 @@ def test_an_observer_founds_no_cluster(cluster: Cluster) -> None:
     assert peer.wait_exit() == 2, peer.output()
     assert "--join" in peer.output()
     assert "Traceback" not in peer.output()
-    peer.start(free_port(), OBSERVER)  # nobody is there
+    peer.start(free_port(), OBSERVER)  # No peer listens there.
     assert peer.wait_exit() == 3, peer.output()

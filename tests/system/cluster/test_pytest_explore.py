@@ -1,4 +1,4 @@
-"""`raftchaos.explore` of the pytest plug-in, with HTTP servers and a Redis."""
+"""Tests of the pytest plug-in's `raftchaos.explore`, with HTTP servers and Redis."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from tests.support.processes.http_traffic import Upstream
 from tests.support.services.real_servers import redis
 
 DOWN: dict[str, ProxyFaultFactory] = {"down": lambda proxy: proxy.http_error(status_code=503)}
-Opener = Callable[[str], Proxy]
+ProxyOpener = Callable[[str], Proxy]
 
 
 @pytest.fixture
-def web(raftchaos: Chaos) -> Iterator[Opener]:
-    """Opens proxies in front of an HTTP server."""
+def web(raftchaos: Chaos) -> Iterator[ProxyOpener]:
+    """Return a function that opens a proxy in front of an HTTP server."""
     with closing(Upstream()) as server, ExitStack() as stack:
         yield lambda name: stack.enter_context(raftchaos.proxy(name, f"127.0.0.1:{server.port}"))
 
 
 def get(*proxies: Proxy) -> None:
-    """Asks one after another until one answers."""
+    """Send a request through each proxy in turn until one succeeds."""
     for proxy in proxies:
         try:
             urllib.request.urlopen(f"http://{proxy.address}", timeout=30).close()
@@ -67,8 +67,12 @@ class Carts:
         self._connection = None
 
 
-def test_it_names_the_least_that_breaks_a_function(raftchaos: Chaos, web: Opener, tmp_path: Path) -> None:
-    prices, catalogue, _ = web("prices"), web("catalogue"), web("unused")
+def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
+    raftchaos: Chaos, web: ProxyOpener, tmp_path: Path
+) -> None:
+    prices = web("prices")
+    catalogue = web("catalogue")
+    _ = web("unused")
     with (
         redis(tmp_path) as port,
         raftchaos.proxy("redis", f"127.0.0.1:{port}") as cache,
@@ -79,18 +83,20 @@ def test_it_names_the_least_that_breaks_a_function(raftchaos: Chaos, web: Opener
             carts.ping()
             get(prices, catalogue)
 
-        known = [["redis.slow"], ["catalogue.slow"]]  # each call under them would take three seconds
-        found = raftchaos.explore(checkout, known=known)
-    assert found == [("redis.down",), ("prices.down", "catalogue.down")]
-    assert found.held == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
-    assert isinstance(found.errors["redis.down",], ConnectionError)
+        known_spots = [["redis.slow"], ["catalogue.slow"]]  # Each call under these faults would take three seconds.
+        weak_spots = raftchaos.explore(checkout, known=known_spots)
+    assert weak_spots == [("redis.down",), ("prices.down", "catalogue.down")]
+    assert weak_spots.held == [("prices.down",), ("prices.slow",)], "the fallback is tried only where it is reached"
+    assert isinstance(weak_spots.errors["redis.down",], ConnectionError)
     with pytest.raises(AssertionError) as failure:
-        assert found == []
+        assert weak_spots == []
     assert "<2 weak spots: redis.down; prices.down + catalogue.down> == []" in str(failure.value)
     assert "prices.down + catalogue.down: HTTPError: HTTP Error 503" in str(failure.value)
 
 
-def test_a_dependency_behind_a_pooled_connection_is_explored(raftchaos: Chaos, web: Opener, tmp_path: Path) -> None:
+def test_a_dependency_behind_a_pooled_connection_is_explored(
+    raftchaos: Chaos, web: ProxyOpener, tmp_path: Path
+) -> None:
     banner = web("banner")
     with (
         redis(tmp_path) as port,
@@ -104,14 +110,14 @@ def test_a_dependency_behind_a_pooled_connection_is_explored(raftchaos: Chaos, w
                 get(banner)
             carts.ping()
 
-        found = raftchaos.explore(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
-    assert found == [("redis.down",)]
+        weak_spots = raftchaos.explore(page, at_once=1, known=[["redis.slow"], ["banner.slow"]])
+    assert weak_spots == [("redis.down",)]
 
 
 def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
     with ThreadPoolExecutor(1) as threads:
         server = grpc.server(threads)
-        methods = {"Get": grpc.unary_unary_rpc_method_handler(lambda asked, _: asked)}
+        methods = {"Get": grpc.unary_unary_rpc_method_handler(lambda request, _: request)}
         server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Stock", methods)])
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
@@ -127,7 +133,7 @@ def test_a_service_with_grpc_can_be_down(raftchaos: Chaos) -> None:
             server.stop(None).wait()
 
 
-def test_it_follows_fallbacks_as_deep_as_it_may(raftchaos: Chaos, web: Opener) -> None:
+def test_explore_follows_fallbacks_up_to_the_allowed_depth(raftchaos: Chaos, web: ProxyOpener) -> None:
     chain = [web(name) for name in "abc"]
     assert raftchaos.explore(lambda: get(*chain), faults=DOWN) == []
     assert raftchaos.explore(lambda: get(*chain), faults=DOWN, at_once=3, known=[["c.down", "a.down", "b.down"]]) == []
@@ -147,8 +153,12 @@ def test_it_follows_fallbacks_as_deep_as_it_may(raftchaos: Chaos, web: Opener) -
         (range(5, 1000), r"has not recovered 0 s after a\.down was reverted: it still fails"),
     ],
 )
-def test_what_fails_by_itself_is_no_finding(raftchaos: Chaos, web: Opener, failing: set[int], words: str) -> None:
-    first, second, calls = web("a"), web("b"), itertools.count(1)
+def test_a_failure_without_a_fault_is_not_a_finding(
+    raftchaos: Chaos, web: ProxyOpener, failing: set[int], words: str
+) -> None:
+    first = web("a")
+    second = web("b")
+    calls = itertools.count(1)
 
     def call() -> bool:
         get(first, second)
@@ -158,8 +168,10 @@ def test_what_fails_by_itself_is_no_finding(raftchaos: Chaos, web: Opener, faili
         raftchaos.explore(call, faults=DOWN, recover_within_seconds=0)
 
 
-def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos: Chaos, web: Opener) -> None:
-    first, second, skipped = web("a"), web("b"), [0]
+def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos: Chaos, web: ProxyOpener) -> None:
+    first = web("a")
+    second = web("b")
+    skipped = [0]
 
     def call() -> None:
         skipped[0] -= 1
@@ -173,8 +185,9 @@ def test_an_open_circuit_breaker_does_not_count_against_the_next_fault(raftchaos
     assert raftchaos.explore(call, faults=DOWN, recover_within_seconds=60) == [("a.down", "b.down")]
 
 
-def test_what_has_not_met_a_fault_does_not_pass_in_silence(raftchaos: Chaos, web: Opener) -> None:
-    proxy, calls = web("a"), itertools.count()
+def test_a_function_that_meets_no_fault_does_not_pass_silently(raftchaos: Chaos, web: ProxyOpener) -> None:
+    proxy = web("a")
+    calls = itertools.count()
     with pytest.raises(ExplorationFailed, match=r"reached no proxy .* a \(127"):
         raftchaos.explore(lambda: None)
     with pytest.warns(UntouchedFault, match=r"a\.down touched nothing"):
@@ -187,8 +200,9 @@ def test_what_has_not_met_a_fault_does_not_pass_in_silence(raftchaos: Chaos, web
         raftchaos.explore(never_awaited)
 
 
-def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: Opener) -> None:
-    first, second = web("a"), web("b")
+def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: ProxyOpener) -> None:
+    first = web("a")
+    second = web("b")
 
     def call() -> None:
         try:

@@ -1,4 +1,4 @@
-"""The pytest plug-in, in this test suite and in others that run as processes."""
+"""Tests of the pytest plug-in, both in this test suite and in suites that run as subprocesses."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ pytest_plugins = ["pytester"]
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "test_shop.py"
 MARK = "RAFTCHAOS_TEST_PLUGIN"
-"""What a suite starts inherits it in its environment."""
+"""An environment variable that every process started by a suite inherits."""
 
-SHARING = """
+SHARING_SUITE = """
 import time, urllib.request
 from pathlib import Path
 import pytest
@@ -50,7 +50,7 @@ def test_sharing(raftchaos, here, there):
         assert Path(there).read_text() == raftchaos.peer
 """
 
-HANGING = """
+HANGING_SUITE = """
 import time
 from pathlib import Path
 
@@ -76,20 +76,20 @@ def web(raftchaos: Chaos, upstream: Upstream) -> Iterator[Proxy]:
 
 @pytest.fixture
 def suite(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
-    """The test suite of another program."""
+    """Provide the test suite of another project."""
     monkeypatch.setenv(MARK, str(pytester.path))
     pytester.makeini("[pytest]\nfilterwarnings = error\nasyncio_default_fixture_loop_scope = function")
     return pytester
 
 
-def left(folder: Path) -> list[str]:
-    """The processes of a suite that still run."""
-    found = []
+def remaining_processes(folder: Path) -> list[str]:
+    """Return the processes of a suite that are still running."""
+    commands = []
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error):
             if process.environ().get(MARK) == str(folder) and process.status() != psutil.STATUS_ZOMBIE:
-                found.append(" ".join(process.cmdline()))
-    return found
+                commands.append(" ".join(process.cmdline()))
+    return commands
 
 
 # ---- faults
@@ -112,6 +112,7 @@ def test_faults_add_up(web: Proxy) -> None:
 
 
 async def test_a_test_with_an_event_loop(web: Proxy) -> None:
+    # The first connection may be reset after it is established.
     with web.connection_refused(), pytest.raises(OSError):
         await (await asyncio.open_connection(web.host, web.port))[0].read()  # the first may be reset once connected
     _, writer = await asyncio.open_connection(web.host, web.port)
@@ -132,28 +133,29 @@ def test_a_test_may_make_a_proxy_that_a_fixture_has_made_too(raftchaos: Chaos, w
     assert probe(web.port)[2] == 200
 
 
-class TimeOver(Exception):
-    """What pytest-timeout raises in a test."""
+class SimulatedTimeoutError(Exception):
+    """A stand-in for the exception that pytest-timeout raises in a test."""
 
 
 @pytest.mark.parametrize("seconds", [0.02, 0.05, 0.1])
-def test_a_test_whose_time_is_over_while_a_fault_begins_leaves_none(web: Proxy, seconds: float) -> None:
-    def end(*_: object) -> None:
-        raise TimeOver
+def test_a_test_that_times_out_during_injection_leaves_no_fault(web: Proxy, seconds: float) -> None:
+    def raise_timeout(*_: object) -> None:
+        raise SimulatedTimeoutError
 
-    main, before = threading.get_ident(), signal.signal(signal.SIGUSR1, end)
-    timer = threading.Timer(seconds, signal.pthread_kill, (main, signal.SIGUSR1))
+    main_thread = threading.get_ident()
+    previous_handler = signal.signal(signal.SIGUSR1, raise_timeout)
+    timer = threading.Timer(seconds, signal.pthread_kill, (main_thread, signal.SIGUSR1))
     try:
         timer.start()
-        with pytest.raises(TimeOver), web.connection_refused():
+        with pytest.raises(SimulatedTimeoutError), web.connection_refused():
             time.sleep(60)
     finally:
         timer.join()
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGUSR1, previous_handler)
     assert probe(web.port)[2] == 200
 
 
-def test_mistakes(raftchaos: Chaos, web: Proxy) -> None:
+def test_usage_mistakes_raise_clear_errors(raftchaos: Chaos, web: Proxy) -> None:
     with pytest.raises(AttributeError, match="latencyy"):
         web.latencyy(latency_ms=300)
     with pytest.raises(TypeError, match="latency"):
@@ -166,7 +168,7 @@ def test_mistakes(raftchaos: Chaos, web: Proxy) -> None:
         pass
 
 
-def test_a_fault_that_touches_nothing_is_told(web: Proxy) -> None:
+def test_a_fault_that_touches_nothing_causes_a_warning(web: Proxy) -> None:
     with pytest.warns(UntouchedFault, match="latency"), web.latency(latency_ms=300):
         pass
 
@@ -177,17 +179,17 @@ async def test_a_fault_that_ends_before_its_block_fails_the_test(raftchaos: Chao
             await client.cancel(fault.task, reason="customers complain")
 
 
-# ---- one peer, and its end
+# ---- the shared peer and its shutdown
 
 
 def test_all_processes_of_a_run_share_a_peer(suite: pytest.Pytester, upstream: Upstream) -> None:
     (suite.path / "upstream").write_text(f"127.0.0.1:{upstream.port}")
-    suite.makepyfile(SHARING)
+    suite.makepyfile(SHARING_SUITE)
     suite.runpytest_subprocess("-n", "2", timeout=110).assert_outcomes(passed=2)
-    assert left(suite.path) == []
+    assert remaining_processes(suite.path) == []
 
 
-STOPPED = """
+STOPPED_CLOCK_SUITE = """
 import time
 
 def test_a_fault_begins(raftchaos, monkeypatch):
@@ -198,8 +200,8 @@ def test_a_fault_begins(raftchaos, monkeypatch):
 
 
 def test_a_test_may_stop_the_clock(suite: pytest.Pytester) -> None:
-    """As freezegun does. Without a clock nothing within that process would end it."""
-    suite.makepyfile(STOPPED)
+    """The suite stops the clock as freezegun does. No timeout within that process could end it then."""
+    suite.makepyfile(STOPPED_CLOCK_SUITE)
     suite.runpytest_subprocess("-W", "ignore", timeout=110).assert_outcomes(passed=1)
 
 
@@ -208,7 +210,7 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
     with subprocess.Popen(["sleep", "600"], env={}) as victim, contextlib.ExitStack() as stack:
         stack.callback(victim.kill)
         (suite.path / "pid").write_text(str(victim.pid))
-        suite.makepyfile(HANGING)
+        suite.makepyfile(HANGING_SUITE)
         command = [sys.executable, "-m", "pytest", f"--basetemp={suite.path / 'temp'}"]
         run = suite.popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         wait_until((suite.path / "hangs").exists, 90, "the fault is active")
@@ -221,8 +223,8 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
         if others:
             assert responds_ok(member.peer, "/readyz")
         else:
-            wait_until(lambda: not left(suite.path), 30, "the peer has ended")
-    assert left(suite.path) == []
+            wait_until(lambda: not remaining_processes(suite.path), 30, "the peer has ended")
+    assert remaining_processes(suite.path) == []
 
 
 def test_the_example(suite: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:

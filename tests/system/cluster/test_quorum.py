@@ -1,4 +1,4 @@
-"""Without a majority: writes are refused quickly and say why, reads go on, halt works."""
+"""Tests of a cluster without a quorum: writes are refused quickly with a reason, while reads and halts work."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def test_halt_works_without_a_quorum_and_reaches_the_log_later(cluster: Cluster,
     survivor = cluster["node-1"]
     cluster["node-2"].kill()
     cluster["node-3"].kill()
-    began = time.monotonic()
+    start = time.monotonic()
     survivor.post("/api/v1/halt", {"reason": "enough"})
     wait_until(lambda: shop.samplers["node-1"].samples[-1][2] == 200, 3, "the fault is off at once")
-    assert time.monotonic() - began < 3.0
+    assert time.monotonic() - start < 3.0
     assert survivor.status()["halted"] is True
     for name in ("node-2", "node-3"):
         cluster[name].start()
@@ -69,11 +69,11 @@ def test_halt_is_total_on_reachable_peers(cluster: Cluster, shop: Shop) -> None:
     task = cluster.submit(orchestration("parallel", [outage("one", 30)]))
     for name in shop.ports:
         wait_until(lambda name=name: shop.samplers[name].samples[-1][2] == 503, 15, f"the fault is on at {name}")
-    began = time.monotonic()
+    start = time.monotonic()
     cluster["node-2"].post("/api/v1/halt", {"reason": "stop"})
     for name in shop.ports:
         wait_until(lambda name=name: shop.samplers[name].samples[-1][2] == 200, 5, f"the fault is off at {name}")
-    assert time.monotonic() - began < 3.0  # G6: within one second; three times that as the margin
+    assert time.monotonic() - start < 3.0  # Guarantee G6 says one second. The factor of three is a margin.
     assert cluster.wait_task(task, 20)["status"] == "halted"
 
 
@@ -84,7 +84,7 @@ def test_a_peer_that_lost_the_quorum_reverts_by_itself(cluster: Cluster, shop: S
         wait_until(lambda name=name: shop.samplers[name].samples[-1][2] == 503, 15, f"the fault is on at {name}")
     cluster["node-2"].kill()
     cluster["node-3"].kill()
-    began = time.monotonic()
+    start = time.monotonic()
     for name in shop.ports:
         wait_until(lambda name=name: shop.clean(name), 20, f"the fault is off at {name}")
-    assert time.monotonic() - began < (limits.LEASE_SECONDS + limits.REVERT_BUDGET) * 1.03 + 1.5
+    assert time.monotonic() - start < (limits.LEASE_SECONDS + limits.REVERT_BUDGET) * 1.03 + 1.5

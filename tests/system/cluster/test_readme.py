@@ -1,7 +1,7 @@
-"""What README and documentation tell people to type does what it says: commands and Python run as they stand there.
+"""Tests that run the commands and Python snippets of the README and the documentation verbatim.
 
-Only what would meet other programs of this machine is changed: ports are replaced by free ones, and the peers keep
-their data below a temporary folder.
+Only what could collide with other programs on this machine is changed: ports are replaced by free ones, and the peers
+keep their data in a temporary folder.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ def test_the_readme_s_cluster_forms_and_can_be_scraped(terminal: UserTerminal) -
     assert re.search(r"^raftchaos_raft_voters\S* 3(\.0)?$", metrics, re.MULTILINE), metrics
 
 
-@pytest.mark.timeout(400)  # a person types twelve commands; on a busy machine each takes its time
+@pytest.mark.timeout(400)  # The page has twelve commands, and each is slow on a busy machine.
 def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
     text = page_section(read_page("cluster"), "Three peers on one machine")
     (terminal.folder / "experiment.yaml").write_text(fenced_block(text, "yaml"))
-    shown: dict[str, str] = {}
+    outputs: dict[str, str] = {}
     traffic: Sampler | None = None
     try:
         for line in shell_commands(text):
@@ -52,8 +52,8 @@ def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
                 continue
             if line.startswith("raftchaos run") and traffic is None:
                 traffic = Sampler(int(terminal.ports["9101"]), interval=0.2)
-            task = (re.findall(r"slow-web-\w+", "".join(shown.values())) or ["TASK"])[-1]
-            shown[line] = terminal.type(line.replace("TASK", task))
+            task = (re.findall(r"slow-web-\w+", "".join(outputs.values())) or ["TASK"])[-1]
+            outputs[line] = terminal.type(line.replace("TASK", task))
     finally:
         if traffic is not None:
             traffic.close()
@@ -74,9 +74,9 @@ def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
         'raftchaos halt --reason "customers complain"': "node-1, node-2, node-3",
         "raftchaos resume": "lifted: halt-",
     }
-    assert shown.keys() == expected.keys()
-    for line, word in expected.items():
-        assert word in shown[line], (line, shown[line])
+    assert outputs.keys() == expected.keys()
+    for line, fragment in expected.items():
+        assert fragment in outputs[line], (line, outputs[line])
     assert "<html" in (terminal.folder / "report.html").read_text()
 
     for _, process in reversed(terminal.endless):
@@ -86,7 +86,7 @@ def test_three_peers_on_one_machine(terminal: UserTerminal) -> None:
     try:
         wait_until(lambda: not terminal.processes(), 15, "every process of the peers has ended")
     except AssertionError as error:
-        raise AssertionError(f"{error}: {[left.cmdline() for left in terminal.processes()]}") from None
+        raise AssertionError(f"{error}: {[leftover.cmdline() for leftover in terminal.processes()]}") from None
 
 
 def test_the_templates_that_are_named(terminal: UserTerminal) -> None:
@@ -96,7 +96,7 @@ def test_the_templates_that_are_named(terminal: UserTerminal) -> None:
 
 
 def test_the_settings_of_a_peer(terminal: UserTerminal) -> None:
-    """Everything of the config file that is shown is taken; its folder is not one that a test may write to."""
+    """The documented config file is accepted. Only its data directory is overridden, as a test may not write there."""
     (terminal.folder / "peer.yaml").write_text(
         terminal.here(re.findall(r"^```yaml\n(name: .*?)^```", read_page("cluster"), re.MULTILINE | re.DOTALL)[0])
     )
@@ -114,36 +114,37 @@ def test_the_python_of_the_documentation(terminal: UserTerminal) -> None:
 
 
 def test_the_quick_start_example(terminal: UserTerminal) -> None:
-    shown = terminal.type(f"python3 {REPOSITORY_ROOT / 'examples' / 'quickstart.py'}")
-    assert "the task completed, verdict observed: none of " in shown
+    output = terminal.type(f"python3 {REPOSITORY_ROOT / 'examples' / 'quickstart.py'}")
+    assert "the task completed, verdict observed: none of " in output
     for node in ("node-1", "node-2"):
-        assert f"slow web on {node}: succeeded" in shown
+        assert f"slow web on {node}: succeeded" in output
     assert not terminal.processes()
 
 
 def jobs() -> dict[str, list[str]]:
-    """The scripts of the jobs in `examples/ci`, without the installation."""
+    """Return the scripts of the jobs in `examples/ci`, without the installation."""
     folder = REPOSITORY_ROOT / "examples" / "ci"
     (github,) = yaml.safe_load((folder / "github.yaml").read_text())["jobs"].values()
-    found = {
+    scripts = {
         "github": [step["run"] for step in github["steps"] if "run" in step],
         "gitlab": ["\n".join(yaml.safe_load((folder / "gitlab.yaml").read_text())["chaos"]["script"])],
     }
     return {
-        name: [re.sub(r"^pip install .*$", "", text, flags=re.M) for text in texts] for name, texts in found.items()
+        name: [re.sub(r"^pip install .*$", "", text, flags=re.M) for text in texts] for name, texts in scripts.items()
     }
 
 
 @pytest.mark.parametrize("service", ["github", "gitlab"])
-def test_a_job_of_ci_runs_as_it_stands(terminal: UserTerminal, service: str) -> None:
+def test_an_example_ci_job_runs_unchanged(terminal: UserTerminal, service: str) -> None:
     folder = terminal.folder / "examples" / "ci"
     folder.mkdir(parents=True)
     for name in ("peer.yaml", "experiment.yaml"):
         (folder / name).write_text(terminal.here((REPOSITORY_ROOT / "examples" / "ci" / name).read_text()))
-    with (folder / "peer.yaml").open("a") as settings:  # the job has the machine for itself, this test has not
+    # A CI job has the machine to itself, but this test does not.
+    with (folder / "peer.yaml").open("a") as settings:
         settings.write(terminal.here("listen: 127.0.0.1:7480\nraft-listen: 127.0.0.1:7481\n"))
-    told = "".join(terminal.type(f"set -e\nGITHUB_STEP_SUMMARY=summary.md\n{text}") for text in jobs()[service])
-    assert "verdict passed" in told
+    output = "".join(terminal.type(f"set -e\nGITHUB_STEP_SUMMARY=summary.md\n{text}") for text in jobs()[service])
+    assert "verdict passed" in output
     if service == "github":
         assert "# slow-network: passed" in (terminal.folder / "summary.md").read_text()
     else:

@@ -1,4 +1,4 @@
-"""The whole thing, thin: three real peers, real traffic, a killed leader, everything put back."""
+"""An end-to-end smoke test with three real peers, real traffic and a killed leader. All faults must be reverted."""
 
 from __future__ import annotations
 

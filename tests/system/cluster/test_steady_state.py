@@ -1,4 +1,4 @@
-"""Probes of the steady state on real peers: the service that bears its fault passes, the one that does not fails."""
+"""Tests of steady-state probes on real peers: a service passes only if it tolerates its fault."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
 @pytest.mark.parametrize(
     ("status", "url", "verdict", "reason"),
     [
-        (503, "", "passed", ""),  # what the service must answer then
+        (503, "", "passed", ""),  # The probe expects the status that the fault causes.
         (200, "", "failed", "'the shop answers' was failing for"),
         (200, "http://169.254.169.254/", "inconclusive", "to allow it, start the peer with --probe-link-local"),
     ],
 )
-def test_the_verdict_is_what_a_node_beside_the_targets_sees(
+def test_the_verdict_comes_from_probes_on_a_node_that_is_not_a_target(
     status: int, url: str, verdict: str, reason: str, cluster: Cluster, shop: Shop
 ) -> None:
     shop.start(2)

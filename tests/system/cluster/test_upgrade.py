@@ -1,4 +1,4 @@
-"""A peer goes on from what earlier releases wrote, and does not go on from what later ones wrote."""
+"""Tests that a peer continues from the data of earlier releases, and refuses the data of later ones."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ INSECURE = ("--insecure",)
 """The peers of that release had no certificates."""
 
 
-def expected(release: str) -> dict[str, Any]:
-    told: dict[str, Any] = json.loads((DATA / release / "expected.json").read_text())
-    return told
+def expected_history(release: str) -> dict[str, Any]:
+    history: dict[str, Any] = json.loads((DATA / release / "expected.json").read_text())
+    return history
 
 
-def shows_the_history(peer: PeerProcess, told: dict[str, Any]) -> None:
-    """The tasks are as that release showed them; the one that had not ended has ended at its deadline, or will."""
-    wait_until(lambda: peer.status()["index"] > told["index"], 10, "it has gone on")
-    for task in told["tasks"]:
+def assert_shows_history(peer: PeerProcess, history: dict[str, Any]) -> None:
+    """Assert that the tasks look as they did in that release. The unfinished one ends at its deadline."""
+    wait_until(lambda: peer.status()["index"] > history["index"], 10, "it has gone on")
+    for task in history["tasks"]:
         view = peer.get(f"/api/v1/tasks/{task['id']}")
         if task["status"] != "paused":
             assert {key: view[key] for key in task} == task
@@ -53,7 +53,7 @@ def shows_the_history(peer: PeerProcess, told: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("kind", ["log", "snapshot"])
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_peer_goes_on_from_the_data_directory_of_that_release(
+def test_a_peer_continues_from_the_data_directory_of_that_release(
     cluster: Cluster, shop: Shop, tmp_path: Path, release: str, kind: str
 ) -> None:
     peer = cluster.peers["node-1"] = PeerProcess("node-1", tmp_path, shop.proxies("node-1"))
@@ -61,10 +61,10 @@ def test_a_peer_goes_on_from_the_data_directory_of_that_release(
     cluster.extra = INSECURE
     peer.start(extra=INSECURE)
     wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")
-    shows_the_history(peer, expected(release))
+    assert_shows_history(peer, expected_history(release))
     joined = cluster.add("node-2", peer)
     cluster.wait_ready()
-    shows_the_history(joined, expected(release))
+    assert_shows_history(joined, expected_history(release))
     shop.samplers["node-1"] = Sampler(shop.ports["node-1"], "/node-1")
     task = cluster.submit(orchestration("parallel", [outage("one", 1)], {"names": ["node-1"]}), joined)
     assert cluster.wait_task(task, 30)["verdict"] == "observed"
@@ -73,11 +73,11 @@ def test_a_peer_goes_on_from_the_data_directory_of_that_release(
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_backup_of_that_release_is_restored(cluster: Cluster, tmp_path: Path, release: str) -> None:
     peer = cluster.peers["new"] = PeerProcess("new", tmp_path)
-    words = ("restore", str(DATA / release / "cluster.backup"), "--data-dir", str(peer.data), "--name", "new")
-    subprocess.run([sys.executable, "-m", "raftchaos.cli.main", *words], check=True, timeout=120)
+    arguments = ("restore", str(DATA / release / "cluster.backup"), "--data-dir", str(peer.data), "--name", "new")
+    subprocess.run([sys.executable, "-m", "raftchaos.cli.main", *arguments], check=True, timeout=120)
     peer.start()
     wait_until(peer.ready, 20, f"it is ready\n{peer.output()}")
-    shows_the_history(peer, expected(release))
+    assert_shows_history(peer, expected_history(release))
 
 
 def test_a_peer_that_meets_a_command_of_a_later_release_ends_and_says_so(cluster: Cluster) -> None:
@@ -87,10 +87,10 @@ def test_a_peer_that_meets_a_command_of_a_later_release_ends_and_says_so(cluster
     log = _append(peer, msgpack.packb([commands.VERSION, "brewCoffee", {"cups": 2}]))
     peer.start()
     assert peer.wait_exit() == 5, peer.output()
-    said = peer.output()
-    assert "brewCoffee" in said
-    assert "upgrade this peer" in said
-    assert "Traceback" not in said
+    output = peer.output()
+    assert "brewCoffee" in output
+    assert "upgrade this peer" in output
+    assert "Traceback" not in output
     before = log.read_bytes()
     peer.start()
     assert peer.wait_exit() == 5, "it does not go on at the next start either"
@@ -113,59 +113,59 @@ def test_a_peer_that_meets_a_later_version_of_the_commands_ends_and_says_so(clus
 class MixedPeer(PeerProcess):
     """A peer of this release, or of the next one."""
 
-    next: str | None = None
-    """None: this release. Else the next one, with what is different about it."""
+    variant: str | None = None
+    """The variant of the next release to run (see `next_release.py`), or None for this release."""
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
-        words = super().command(join, extra)
-        return words if self.next is None else [words[0], str(NEXT_RELEASE), self.next, *words[3:]]
+        arguments = super().command(join, extra)
+        return arguments if self.variant is None else [arguments[0], str(NEXT_RELEASE), self.variant, *arguments[3:]]
 
     def upgrade(self) -> None:
-        """Start it again, of the next release."""
-        self.next = ""
+        """Start the peer again, on the next release."""
+        self.variant = ""
         self.start()
         wait_until(self.ready, 30, f"{self.name} is ready after its upgrade\n{self.output()}")
 
     def drain(self, name: str) -> None:
-        """What the next release does with a command that this one does not know."""
+        """Drain a node. The next release does so with a command that this release does not know."""
         self.post(f"/api/v1/nodes/{name}/drain")
 
     def note(self, name: str) -> str:
-        """What that command has left on a node, as this peer sees it."""
+        """Return the note that the new command left on a node, as this peer sees it."""
         return str(self.get(f"/api/v1/nodes/{name}")["labels"].get("note", ""))
 
 
-def mixed(cluster: Cluster, number: int, next: str | None, proxies: Any = None) -> MixedPeer:
-    """One more peer of either release, that founds or joins the cluster."""
+def start_mixed_peer(cluster: Cluster, number: int, variant: str | None, proxies: Any = None) -> MixedPeer:
+    """Start a peer of either release, which founds or joins the cluster."""
     name = f"node-{number}"
     first = cluster.peers.get("node-1")
     peer = MixedPeer(name, cluster.root, proxies)
-    peer.next = next
+    peer.variant = variant
     cluster.peers[name] = peer
     peer.start(None if first is None else first.api)
     return peer
 
 
-def founded(cluster: Cluster, *releases: str | None) -> list[MixedPeer]:
-    """A cluster of peers of these releases."""
+def start_mixed_cluster(cluster: Cluster, *releases: str | None) -> list[MixedPeer]:
+    """Start a cluster with one peer for each of these releases."""
     peers = []
     for number, release in enumerate(releases, 1):
-        peers.append(mixed(cluster, number, release))
+        peers.append(start_mixed_peer(cluster, number, release))
         wait_until(peers[-1].ready, 30, f"{peers[-1].name} is ready\n{peers[-1].output()}")
     cluster.wait_ready()
     return peers
 
 
-def agree(peers: list[MixedPeer]) -> bool:
-    """All are at one index with one state."""
+def states_agree(peers: list[MixedPeer]) -> bool:
+    """Return whether all peers have the same index and state hash."""
     return len({(view["index"], view["stateHash"]) for view in (peer.status() for peer in peers)}) == 1
 
 
-def ended_for_want_of_an_upgrade(peer: MixedPeer, *said: str) -> None:
-    """It has refused to go on, and told why."""
+def assert_exits_for_upgrade(peer: MixedPeer, *fragments: str) -> None:
+    """Assert that the peer exited and explained that it needs an upgrade."""
     assert peer.wait_exit() == 5, peer.output()
-    for words in said:
-        assert words in peer.output()
+    for fragment in fragments:
+        assert fragment in peer.output()
     assert "a bug in raftchaos" not in peer.output()
     assert "Traceback" not in peer.output()
 
@@ -173,7 +173,7 @@ def ended_for_want_of_an_upgrade(peer: MixedPeer, *said: str) -> None:
 def test_peers_are_upgraded_one_after_the_other(cluster: Cluster, shop: Shop) -> None:
     peers = []
     for number in (1, 2, 3):
-        peers.append(mixed(cluster, number, None, shop.proxies(f"node-{number}")))
+        peers.append(start_mixed_peer(cluster, number, None, shop.proxies(f"node-{number}")))
         wait_until(peers[-1].ready, 30, f"it is ready\n{peers[-1].output()}")
     cluster.wait_ready()
     for name, port in shop.ports.items():
@@ -184,52 +184,52 @@ def test_peers_are_upgraded_one_after_the_other(cluster: Cluster, shop: Shop) ->
         cluster.wait_ready()
         task = cluster.submit(orchestration("parallel", [outage("one", 1)]), peer)
         assert cluster.wait_task(task, 30)["verdict"] == "observed", "a cluster of two releases does its work"
-        older = [other.name for other in peers if other.next is None]
+        older = [other.name for other in peers if other.variant is None]
         if older:
             with pytest.raises(ApiError, match=f"an older one, .*: {', '.join(older)}'") as caught:
                 peer.drain("node-1")
             assert caught.value.status == 409
     peers[0].drain("node-1")
     wait_until(lambda: all(peer.note("node-1") == "drained-by-node-1" for peer in peers), 10, "all have applied it")
-    wait_until(lambda: agree(peers), 10, "they agree")
+    wait_until(lambda: states_agree(peers), 10, "they agree")
 
 
-def test_a_command_that_comes_too_early_stops_peers_and_makes_none_differ(cluster: Cluster) -> None:
-    hasty, *others = founded(cluster, "hasty", None, None)
+def test_a_premature_command_stops_older_peers_without_divergence(cluster: Cluster) -> None:
+    hasty, *others = start_mixed_cluster(cluster, "hasty", None, None)
     with contextlib.suppress(ApiError, OSError):
         hasty.drain("node-1")
     for peer in others:
-        ended_for_want_of_an_upgrade(peer, "noteNode", "upgrade this peer")
+        assert_exits_for_upgrade(peer, "noteNode", "upgrade this peer")
     logs = {peer: (peer.data / "raft" / "log").read_bytes() for peer in others}
     others[0].start()
-    ended_for_want_of_an_upgrade(others[0], "noteNode")
+    assert_exits_for_upgrade(others[0], "noteNode")
     for peer in others:
         assert (peer.data / "raft" / "log").read_bytes().startswith(logs[peer]), "nothing was lost"
     for peer in others:
-        peer.next = ""
+        peer.variant = ""
         peer.start()
     cluster.wait_ready()
     wait_until(lambda: all(peer.note("node-1") for peer in (hasty, *others)), 10, "all have applied it")
-    wait_until(lambda: agree([hasty, *others]), 10, "they agree")
+    wait_until(lambda: states_agree([hasty, *others]), 10, "they agree")
 
 
-@pytest.mark.parametrize(("release", "said"), [("", "noteNode"), ("snapshot", "snapshot of version")])
-def test_a_peer_of_an_older_release_that_joins_too_late_says_so(cluster: Cluster, release: str, said: str) -> None:
-    (first,) = founded(cluster, release)
+@pytest.mark.parametrize(("release", "message"), [("", "noteNode"), ("snapshot", "snapshot of version")])
+def test_a_peer_of_an_older_release_that_joins_too_late_says_so(cluster: Cluster, release: str, message: str) -> None:
+    (first,) = start_mixed_cluster(cluster, release)
     first.drain("node-1")
     if release == "snapshot":
         wait_until((first.data / "raft" / "snapshot").exists, 10, "there is a snapshot")
-    late = mixed(cluster, 2, None)
-    ended_for_want_of_an_upgrade(late, said, "upgrade this peer to the release that the others run")
-    late.next = release
+    late = start_mixed_peer(cluster, 2, None)
+    assert_exits_for_upgrade(late, message, "upgrade this peer to the release that the others run")
+    late.variant = release
     late.start(first.api)
     cluster.wait_ready()
     assert late.note("node-1") == "drained-by-node-1"
-    wait_until(lambda: agree([first, late]), 10, "they agree")
+    wait_until(lambda: states_agree([first, late]), 10, "they agree")
 
 
 def _append(peer: PeerProcess, command: bytes) -> Path:
-    """What a leader of another release would have sent this peer."""
+    """Append a command to the peer's log, as if a leader of another release had sent it."""
     journal = bootstrap.open_journal(peer.data, cluster_id=None, name=peer.name)
     journal.add(Call(APPLY_COMMAND, "later:1:1", 0, command).encode(), journal.last_index + 1, journal.term)
     journal.close()

@@ -1,4 +1,4 @@
-"""A cluster with a shop, its console, and npm's packages, for the tests of a folder."""
+"""Fixtures of the console tests: a cluster with a shop, its console, a browser and the npm packages."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.processes.http_traffic import Upstream
 
 @pytest.fixture(scope="module")
 def packages(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the page's source with npm's packages."""
+    """Provide a copy of the console's source with its npm packages installed."""
     require(shutil.which("npm") is not None, "npm (install the package npm)")
     copy = tmp_path_factory.mktemp("page") / "source"
     shutil.copytree(CONSOLE_SOURCE, copy, ignore=shutil.ignore_patterns("node_modules"))
@@ -27,8 +27,8 @@ def packages(require: Callable[[bool, str], None], tmp_path_factory: pytest.Temp
 
 
 @pytest.fixture(scope="module")
-def lasting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """Three nodes, each with a proxy `web` under load, for all tests of a file: each leaves them as they were."""
+def shared_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """Provide three nodes, each with a proxy `web` under load. All tests of a file share them and must restore them."""
     upstream = Upstream()
     cluster = Cluster(tmp_path_factory.mktemp("cluster"), ("--label", "zone=eu-1"))
     shop = Shop(cluster, upstream)
@@ -40,16 +40,17 @@ def lasting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
 
 @pytest.fixture
 async def browser(require: Callable[[bool, str], None], tmp_path: Path) -> AsyncIterator[Browser]:
-    """Which must have nothing to complain about in the end."""
+    """Provide a browser, and assert at the end that it logged no errors."""
     require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
-    async with chromium(tmp_path / "profile", "--ignore-certificate-errors") as opened:  # peers have their own CA
+    # The peers have their own CA.
+    async with chromium(tmp_path / "profile", "--ignore-certificate-errors") as opened:
         yield opened
         assert opened.complaints == [], opened.complaints
 
 
 @pytest.fixture
 def link() -> Iterator[Callable[[Cluster], str]]:
-    """The one-time link of a `raftchaos console` for a cluster."""
+    """Return a function that starts `raftchaos console` for a cluster and returns its one-time link."""
     started: list[subprocess.Popen[str]] = []
 
     def start(cluster: Cluster) -> str:

@@ -1,6 +1,6 @@
-"""Draws the pictures of the console and of a report in docs/img anew, from a real experiment in the demo's shop.
+"""Regenerate the screenshots of the console and a report in docs/img, from a real experiment in the demo's shop.
 
-make console-png
+Run it with `make console-png`.
 """
 
 from __future__ import annotations
@@ -49,53 +49,53 @@ EXPERIMENT: dict[str, Any] = {
 }
 
 
-async def _draw(browser: Browser, name: str, last: str) -> None:
-    """The page as it is now, down to the element `last`."""
-    end = await browser.value(f"document.querySelector({last!r}).getBoundingClientRect().bottom + scrollY")
+async def _save_screenshot(browser: Browser, name: str, last_selector: str) -> None:
+    """Save a screenshot of the page, down to the element that `last_selector` matches."""
+    bottom = await browser.value(f"document.querySelector({last_selector!r}).getBoundingClientRect().bottom + scrollY")
     with Image.open(io.BytesIO(await browser.picture())) as image:
-        cut = image.crop((0, 0, image.width, round(end) + MARGIN))
-        reduced = cut.convert("RGB").quantize(COLORS, dither=Image.Dither.NONE)
+        cropped = image.crop((0, 0, image.width, round(bottom) + MARGIN))
+        reduced = cropped.convert("RGB").quantize(COLORS, dither=Image.Dither.NONE)
     reduced.save(IMAGES / f"{name}.png", optimize=True)
 
 
-async def _pictures(browser: Browser, client: Client, link: str) -> None:
+async def _take_screenshots(browser: Browser, client: Client, link: str) -> None:
     await browser.open(link)
     await browser.width(1280, 720)
     await browser.sees("It is safe to start")
     task = await client.submit(EXPERIMENT)
     await browser.value(f"location.hash = '#/tasks/{task.id}'")
     await browser.until("document.querySelectorAll('.bar.run').length === 6")
-    await asyncio.sleep(8)  # of the second step
-    await _draw(browser, "console-live", ".timeline")
+    await asyncio.sleep(8)  # Let the second step run for a while.
+    await _save_screenshot(browser, "console-live", ".timeline")
     await client.wait(task.id)
     await browser.click("Report")
     await browser.until("document.querySelector('#timeline')")
-    await _draw(browser, "report", "section:has(#timeline)")
+    await _save_screenshot(browser, "report", "section:has(#timeline)")
 
 
 async def main() -> None:
-    """Runs the shop and the console, and ends both."""
+    """Start the shop and the console, take the screenshots, and stop both."""
     with tempfile.TemporaryDirectory() as folder:
-        stage = DemoProcesses(Path(folder))
+        demo = DemoProcesses(Path(folder))
         try:
-            client = await stage.start_cluster()
-            await stage.start_shop(client, 40)
-            await asyncio.sleep(20)  # of calm before the experiment
-            peers = ",".join(peer.listen for peer in stage.peers.values())
-            words = [sys.executable, "-m", "raftchaos.cli.main", "console", "--no-browser", "--peer", peers]
-            console = await asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE)
+            client = await demo.start_cluster()
+            await demo.start_shop(client, 40)
+            await asyncio.sleep(20)  # Record some undisturbed traffic before the experiment.
+            peers = ",".join(peer.listen for peer in demo.peers.values())
+            command = [sys.executable, "-m", "raftchaos.cli.main", "console", "--no-browser", "--peer", peers]
+            console = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
             assert console.stdout is not None
             await console.stdout.readline()
             link = (await console.stdout.readline()).decode().strip()
             try:
                 async with chromium(Path(folder) / "profile", "--hide-scrollbars") as browser:
-                    await _pictures(browser, client, link)
+                    await _take_screenshots(browser, client, link)
             finally:
                 console.kill()
                 await console.communicate()
             await client.close()
         finally:
-            await stage.stop_all()
+            await demo.stop_all()
 
 
 if __name__ == "__main__":

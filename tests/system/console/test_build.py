@@ -1,4 +1,4 @@
-"""What peers serve is what its source makes."""
+"""Tests that the static files that peers serve match a build of the console's source."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ def test_the_page_is_built_from_its_source(packages: Path, tmp_path: Path) -> No
     subprocess.run(["npx", "prettier", "--check", "."], cwd=packages, check=True, timeout=120)
     subprocess.run(["node", "build.js", str(tmp_path)], cwd=packages, check=True, timeout=120)
     served = CONSOLE_SOURCE.parent / "static"
-    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {
-        one.name: one.read_bytes() for one in served.iterdir()
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {
+        file.name: file.read_bytes() for file in served.iterdir()
     }, "run `make console`"

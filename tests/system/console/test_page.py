@@ -1,4 +1,4 @@
-"""The console as people use it: in a real browser, with a real cluster."""
+"""Tests of the console in a real browser, with a real cluster."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ PAGES = ("", "tasks", "compose", "faults", "faults/latency", "nodes", "proxies",
 HOSTILE = "<script>hacked=1</script><img src=x onerror=hacked=1>"
 
 
-async def _tab_to(browser: Browser, words: str) -> None:
-    """With the Tab key alone, to what has these words."""
+async def _tab_to(browser: Browser, label: str) -> None:
+    """Press Tab until the element with this label has the focus."""
     for _ in range(60):
         await browser.press("Tab")
-        if await browser.value(FOCUSED) == words:
+        if await browser.value(FOCUSED) == label:
             return
-    raise AssertionError(f"Tab does not lead to {words!r}")
+    raise AssertionError(f"Tab does not lead to {label!r}")
 
 
-def _steady(**more: Any) -> dict[str, Any]:
+def _experiment_with_probe(**spec: Any) -> dict[str, Any]:
     steps = [outage("down", 4), outage("down again", 4)]
     probe = {"name": "some requests work", "type": "traffic", "expect": {"errorShareBelow": 0.99}, "during": ["after"]}
-    return orchestration("parallel", steps, steadyState=[probe], **more)
+    return orchestration("parallel", steps, steadyState=[probe], **spec)
 
 
-async def test_an_experiment_is_watched_live(lasting: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
-    cluster = lasting.cluster
+async def test_an_experiment_is_watched_live(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
+    cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.sees("1 of 3 voters")
     await browser.value("window.same = true")
-    task = await asyncio.to_thread(cluster.submit, _steady(description="Does the shop survive?"))
+    task = await asyncio.to_thread(cluster.submit, _experiment_with_probe(description="Does the shop survive?"))
     await browser.until("document.querySelector('a.running')")
     await browser.value("document.querySelector('a.running').click()")
     await browser.sees("Does the shop survive?")
@@ -59,11 +59,11 @@ async def test_an_experiment_is_watched_live(lasting: Shop, browser: Browser, li
     await browser.sees("What happened when")
 
 
-async def test_a_service_that_breaks_is_told_in_red_and_in_words(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+async def test_a_broken_service_is_shown_in_red_and_in_words(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    """Which step broke it, and what clients suffer: while it does, and afterwards."""
-    cluster = lasting.cluster
+    """The page shows which step broke the service and how clients are affected, during the step and afterwards."""
+    cluster = shared_shop.cluster
     await browser.open(link(cluster))
     harmless = {"name": "harmless", "scenario": "latency", "durationSeconds": 3, "parameters": {"proxy": "web"}}
     probe = {"name": "served", "type": "traffic", "expect": {"errorShareBelow": 0.1}}
@@ -94,17 +94,17 @@ async def test_a_service_that_breaks_is_told_in_red_and_in_words(
 
 
 async def test_a_search_is_one_row_however_many_strengths_it_has(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    await browser.open(link(lasting.cluster))
+    await browser.open(link(shared_shop.cluster))
     await browser.click("New experiment")
     await browser.click("slow-dependency")
     await browser.sees("a search: 30")
     assert await browser.value("document.querySelectorAll('.plan > li').length") == 1
 
 
-async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
-    cluster = lasting.cluster
+async def test_an_experiment_is_composed_and_run(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
+    cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.click("New experiment")
     await browser.click("dependency-down")
@@ -134,16 +134,16 @@ async def test_an_experiment_is_composed_and_run(lasting: Shop, browser: Browser
     assert (fault["type"], fault["parameters"]["probability"]) == ("http_error", 0.5)
 
 
-async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+async def test_one_key_halts_everything_and_resuming_needs_confirmation(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    cluster = lasting.cluster
+    cluster = shared_shop.cluster
     peer = cluster.running()[0]
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
-    for words in ("Skip to the page", "Halt all"):
+    for label in ("Skip to the page", "Halt all"):
         await browser.press("Tab")
-        assert await browser.value(FOCUSED) == words
+        assert await browser.value(FOCUSED) == label
     await browser.press("Enter")
     await browser.sees("Everything is halted.")
     await browser.sees("Do not start an experiment now")
@@ -162,21 +162,21 @@ async def test_all_is_halted_with_one_key_and_resumed_after_a_question(
 
 
 async def test_the_focus_stays_where_it_was_after_an_action(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    await browser.open(f"{link(lasting.cluster)}")
+    await browser.open(f"{link(shared_shop.cluster)}")
     await browser.click("Nodes")
     await browser.until("document.querySelector('td button')")
-    for words, after in (("Drain", "Allow runs"), ("Allow runs", "Drain")):
-        await _tab_to(browser, words)
+    for label, after in (("Drain", "Allow runs"), ("Allow runs", "Drain")):
+        await _tab_to(browser, label)
         await browser.press("Enter")
         await browser.until(f"{FOCUSED} === {after!r}")
 
 
 async def test_an_experiment_is_written_and_run_by_keyboard(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    cluster = lasting.cluster
+    cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
     await _tab_to(browser, "Compose")
@@ -200,11 +200,11 @@ async def test_an_experiment_is_written_and_run_by_keyboard(
 
 
 async def test_a_checked_text_is_checked_again_and_submitted_once(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    peer = lasting.cluster.running()[0]
+    peer = shared_shop.cluster.running()[0]
     before = len(peer.get("/api/v1/tasks")["tasks"])
-    await browser.open(link(lasting.cluster))
+    await browser.open(link(shared_shop.cluster))
     await browser.sees("Peers that can fail")
     faults = [
         {"type": "latency", "parameters": {"proxy": "web"}},
@@ -236,15 +236,16 @@ async def test_a_checked_text_is_checked_again_and_submitted_once(
     await browser.click("Close")
     await browser.click("Run it on 3 nodes")
     await browser.until("location.hash.startsWith('#/tasks/test-')")
-    await asyncio.to_thread(lasting.cluster.wait_task, await browser.value("location.hash.split('/').at(-1)"), 60)
+    await asyncio.to_thread(shared_shop.cluster.wait_task, await browser.value("location.hash.split('/').at(-1)"), 60)
     assert len(peer.get("/api/v1/tasks")["tasks"]) == before + 1
-    await browser.until("document.querySelector('td[data-head=Affected]')?.innerText.includes(', ')")  # two units
+    # The two faults count in different units.
+    await browser.until("document.querySelector('td[data-head=Affected]')?.innerText.includes(', ')")
 
 
-async def test_a_sick_node_is_told_whichever_peer_answers(
+async def test_an_unhealthy_node_is_shown_whichever_peer_answers(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    """Its service fails by itself: what an experiment that is under way explains is not told."""
+    """The service fails by itself, because the console omits problems that a running experiment explains."""
     shop.upstream.status = 500
     cluster = shop.start(2).cluster
     await browser.open(link(cluster))
@@ -252,11 +253,11 @@ async def test_a_sick_node_is_told_whichever_peer_answers(
         await browser.sees(f"The health of {name} is ")
 
 
-async def test_every_page_is_for_everybody(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path
+async def test_every_page_is_accessible_and_escapes_untrusted_text(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path
 ) -> None:
-    """At any width, light and dark, with a screen reader; and what strangers have written is only text."""
-    cluster = lasting.cluster
+    """Pages work at any width, in both themes and with a screen reader. Untrusted input is rendered as text."""
+    cluster = shared_shop.cluster
     steps = [outage("down", 1)]
     task = await asyncio.to_thread(cluster.submit, orchestration("parallel", steps, description=HOSTILE))
     await asyncio.to_thread(cluster.wait_task, task, 60)
@@ -274,31 +275,32 @@ async def test_every_page_is_for_everybody(
         for pixels, dark in ((1280, True), (768, True), (375, False)):
             await browser.width(pixels)
             await browser.dark(dark)
-            await browser.until(f"document.documentElement.scrollWidth <= {pixels}")  # charts follow a moment later
+            # Charts resize a moment later.
+            await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
             assert await browser.value(axe) == [], f"{page} at {pixels} pixels"
     overview = "Peers that can fail"
-    nowhere = {"constructor": overview, "%": overview, "tasks/%3Cscript%3E": "There is no task '<script>'"}
-    for address, seen in nowhere.items():
+    unknown_routes = {"constructor": overview, "%": overview, "tasks/%3Cscript%3E": "There is no task '<script>'"}
+    for address, expected_text in unknown_routes.items():
         assert browser.complaints == []
         await browser.value(f"location.hash = '#/{address}'")
-        await browser.sees(seen)
+        await browser.sees(expected_text)
         await browser.until("document.querySelector('button.halt')")
-    browser.complaints.clear()  # Chromium tells of every 404
+    browser.complaints.clear()  # Chromium logs every 404.
     assert await browser.value("window.hacked") is None
     assert await browser.value("document.querySelectorAll('img:not([src^=\"/console/\"])').length") == 0
     peer.post("/api/v1/resume", {})
 
 
-async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: Shop, browser: Browser) -> None:
-    peer = lasting.cluster.running()[0]
+async def test_a_token_signs_in_with_the_permissions_of_its_role(shared_shop: Shop, browser: Browser) -> None:
+    peer = shared_shop.cluster.running()[0]
     token = peer.post("/api/v1/tokens", {"name": "colleague", "role": "viewer"})["token"]
     await browser.open(f"https://127.0.0.1:{peer.api}/")
     await browser.sees("Sign in to raftchaos")
-    for text, seen in (("nonsense", "Token not accepted"), (token, "Peers that can fail")):
+    for text, expected_text in (("nonsense", "Token not accepted"), (token, "Peers that can fail")):
         await browser.value("document.querySelector('input[type=password]').select()")
         await browser.write(text)
         await browser.press("Enter")
-        await browser.sees(seen)
+        await browser.sees(expected_text)
     assert not await browser.value("document.body.innerText.includes('Halt all')")
     text = json.dumps(orchestration("parallel", [outage("down", 1)]))
     await browser.value(f"sessionStorage.setItem('raftchaos-draft', {json.dumps(text)})")
@@ -306,8 +308,9 @@ async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: S
     await browser.sees("needs the role operator")
     assert await browser.value("document.querySelector('button.large').ariaDisabled") == "true"
     await browser.click("Overview")
-    wrong = "fetch('/api/v1/status', {headers: {Authorization: 'Bearer x'}})"  # until nobody from here is told why
-    await browser.value(f"Promise.all(Array.from({{length: 25}}, () => {wrong})).then(() => 1)")
+    # Repeat a wrong token until the peer stops explaining refusals to this address.
+    unauthorized_fetch = "fetch('/api/v1/status', {headers: {Authorization: 'Bearer x'}})"
+    await browser.value(f"Promise.all(Array.from({{length: 25}}, () => {unauthorized_fetch})).then(() => 1)")
     peer.delete("/api/v1/tokens/colleague")
     await browser.sees("Your session has ended")
     await browser.value("document.querySelector('input[type=password]').select()")
@@ -316,29 +319,29 @@ async def test_a_colleague_signs_in_with_a_token_and_sees_what_he_may(lasting: S
     await browser.sees("Peers that can fail")
     await browser.click("Sign out")
     await browser.sees("Sign in to raftchaos")
-    browser.complaints.clear()  # Chromium tells of every 401
+    browser.complaints.clear()  # Chromium logs every 401.
 
 
-async def test_who_has_signed_in_is_known_to_all_tabs_of_the_console_and_to_no_other_port(
-    lasting: Shop, browser: Browser, link: ConsoleLinkFactory
+async def test_a_session_is_shared_by_all_tabs_and_with_no_other_port(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    address = link(lasting.cluster)
+    address = link(shared_shop.cluster)
     await browser.open(address)
     await browser.sees("Peers that can fail")
     assert (await browser.call("Storage.getCookies"))["cookies"] == [], "browsers send cookies to every port"
-    place = address.partition("#")[0]
-    await browser.open_in_new_tab(f"{place}#/nodes")
+    base_url = address.partition("#")[0]
+    await browser.open_in_new_tab(f"{base_url}#/nodes")
     await browser.sees("eu-1")
     await browser.value("location.reload()")
     await browser.sees("eu-1")
     await browser.click("Sign out")
     await browser.sees("You have signed out")
-    await browser.open_in_new_tab(place)
+    await browser.open_in_new_tab(base_url)
     await browser.sees("Sign in to raftchaos")
-    browser.complaints.clear()  # Chromium tells of every 401
+    browser.complaints.clear()  # Chromium logs every 401.
 
 
-async def test_a_question_about_a_proxy_is_not_about_its_namesake(
+async def test_a_confirmation_never_moves_to_a_proxy_of_the_same_name(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     cluster = shop.start(2).cluster
@@ -350,7 +353,7 @@ async def test_a_question_about_a_proxy_is_not_about_its_namesake(
     cluster[title.split()[-1]].kill()
     await browser.until(f"!['Here', {title!r}].includes(document.querySelector('main h2').innerText)")
     assert await browser.value("document.querySelector('dialog')") is None, "a yes would stop that of the other node"
-    browser.complaints.clear()  # Chromium tells of every 503
+    browser.complaints.clear()  # Chromium logs every 503.
 
 
 async def test_commands_are_shown_without_their_values(
@@ -386,7 +389,7 @@ async def test_the_page_claims_no_more_than_is_known(
     await browser.sees("The state of the cluster is unknown")
 
     await browser.open("about:blank")
-    await browser.open(address)  # it was used, by this browser
+    await browser.open(address)  # This browser has already used the link.
     await browser.sees("No peer responds")
     for peer in (first, second):
         peer.start()
@@ -396,7 +399,7 @@ async def test_the_page_claims_no_more_than_is_known(
     assert await browser.value("document.querySelector('input')") is None, "no token signs in here"
     await browser.value(f"location.hash = {address.partition('#')[2]!r}")
     await browser.sees("This link has expired or was used")
-    browser.complaints.clear()  # Chromium tells of every 401 and 503
+    browser.complaints.clear()  # Chromium logs every 401 and 503.
 
 
 async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
@@ -420,11 +423,11 @@ async def test_a_page_without_a_peer_says_since_when_and_offers_only_what_works(
     await browser.press("Escape")
     await browser.until(f"{FOCUSED} === 'Halt all'")
     await browser.click("Overview")
-    await browser.sees("None has run yet")  # what it showed before stays
-    browser.complaints.clear()  # Chromium tells of every 503
+    await browser.sees("None has run yet")  # The earlier content stays visible.
+    browser.complaints.clear()  # Chromium logs every 503.
 
 
-async def test_the_leader_is_lost_and_nobody_loads_the_page_again(
+async def test_the_page_survives_the_loss_of_the_leader_without_a_reload(
     shop: Shop, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     cluster = shop.start(3).cluster

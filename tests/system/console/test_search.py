@@ -1,4 +1,4 @@
-"""A search for weak spots on the page of its task."""
+"""Tests of how the console shows an exploration on its task's page."""
 
 from __future__ import annotations
 
@@ -27,33 +27,35 @@ STATES = (
 )
 
 
-def large() -> TaskReport:
-    """Of 80 faults, in every state: a real search would need many minutes for that."""
-    more = "".join(f", service-{number}" for number in range(35))
+def large_report() -> TaskReport:
+    """Return a report with 80 faults in every state. A real exploration would need many minutes for that."""
+    extra_services = "".join(f", service-{number}" for number in range(35))
     pairs = [pair for pair in combinations(range(10, 80), 2) if pair[0] // 2 != pair[1] // 2]
     cells = [FaultSetResult(pair, STATES[sum(pair) * pair[0] % len(STATES)], 150, 0) for pair in pairs]
     return exploration_report(
         replace(FINDINGS, cells=(*FINDINGS.cells, *cells)),
-        EXPLORATION_DOCUMENT.replace("mail, redis", f"mail, redis{more}"),
+        EXPLORATION_DOCUMENT.replace("mail, redis", f"mail, redis{extra_services}"),
     )
 
 
-async def shown(browser: Browser, task: str, report: TaskReport, part: str = ".matrix") -> None:
-    """Opens the page of a task, which gets this in place of its own report."""
+async def show_report(browser: Browser, task: str, report: TaskReport, selector: str = ".matrix") -> None:
+    """Open the page of a task, with this report substituted for the real one."""
     text = json.dumps(msgspec.json.encode(report).decode())
     await browser.value(
         f"window.real ??= fetch; window.fetch = async (url, more) => url.includes('/report') ? new Response({text})"
         f" : real(url, more); location.hash = '#/tasks/{task}'"
     )
-    await browser.until(f"document.querySelector('{part}')")
+    await browser.until(f"document.querySelector('{selector}')")
 
 
-async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path) -> None:
-    """It is read by keyboard, without colours, and on a phone."""
-    task = await asyncio.to_thread(lasting.cluster.submit, orchestration("parallel", [outage("down", 1)]))
-    await browser.open(link(lasting.cluster))
+async def test_a_matrix_of_80_faults(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path
+) -> None:
+    """The matrix is usable by keyboard, without colors and on a phone."""
+    task = await asyncio.to_thread(shared_shop.cluster.submit, orchestration("parallel", [outage("down", 1)]))
+    await browser.open(link(shared_shop.cluster))
     await browser.sees("voters")
-    await shown(browser, task, large())
+    await show_report(browser, task, large_report())
     await browser.sees("both: 18 of 19 failed | only prices down: 0 of 19")
     signs = await browser.value(
         "Object.fromEntries([...document.querySelectorAll('[role=gridcell]')]"
@@ -63,16 +65,16 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
     assert len(set(signs.values())) == len(signs)
 
     await browser.value("document.querySelector('.matrix').focus()")
-    chosen = "document.getElementById(document.activeElement.getAttribute('aria-activedescendant')).ariaLabel"
-    for keys, told in (
+    active_label = "document.getElementById(document.activeElement.getAttribute('aria-activedescendant')).ariaLabel"
+    for keys, description in (
         ((), "prices down alone: held; 0 of 150 requests failed"),
         (("ArrowDown", "End"), "prices down + prices slow: not tried; both are at the same proxy"),
         (("ArrowDown", "End", "ArrowLeft"), "prices down + catalogue down: broken, weak spot 2"),
     ):
         for key in keys:
             await browser.press(key)
-        await browser.sees(told)
-        assert await browser.value(chosen) == told
+        await browser.sees(description)
+        assert await browser.value(active_label) == description
     await browser.press("Tab")
     assert not await browser.value("document.activeElement.closest('.matrix') !== null"), "it is one stop"
     await browser.width(375)
@@ -80,7 +82,8 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
 
     await browser.value("location.hash = '#/'")
     await browser.until("!document.querySelector('.matrix')")
-    await shown(browser, task, exploration_report())  # the same markup, in a size that axe reads in a second
+    # The markup is the same, but small enough for axe to check in a second.
+    await show_report(browser, task, exploration_report())
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
     for dark in (False, True):
         await browser.dark(dark)
@@ -89,6 +92,8 @@ async def test_a_matrix_of_80_faults(lasting: Shop, browser: Browser, link: Cons
 
     await browser.value("location.hash = '#/'")
     await browser.until("!document.querySelector('.matrix')")
-    summed = exploration_report(replace(FINDINGS, cells=()))
-    await shown(browser, task, replace(summed, task=replace(summed.task, shed=("cells",))), ".spots")
+    summary_report = exploration_report(replace(FINDINGS, cells=()))
+    await show_report(
+        browser, task, replace(summary_report, task=replace(summary_report.task, shed=("cells",))), ".spots"
+    )
     assert not await browser.value("document.querySelector('.matrix') !== null"), "what is forgotten is not open"

@@ -1,4 +1,4 @@
-"""What Prometheus answered to the queries of one panel."""
+"""The results that Prometheus returned for the queries of one panel."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Series:
-    """One series of one query."""
+    """A series that one query returned."""
 
     query: str
     """The letter of the query in its panel."""
     labels: dict[str, str]
     values: tuple[float, ...]
-    """In the order of time; what is no number is left out."""
+    """The values in time order, without NaN."""
 
 
 @dataclass(frozen=True)
@@ -26,15 +26,17 @@ class Answer:
     series: tuple[Series, ...]
 
     def of(self, query: str = "", **labels: str) -> Answer:
-        """Those of one query, and with these labels."""
-        wanted = labels.items()
-        kept = (one for one in self.series if query in ("", one.query) and wanted <= one.labels.items())
-        return Answer(tuple(kept))
+        """Return the series of one query that have these labels."""
+        required_labels = labels.items()
+        matching = (
+            series for series in self.series if query in ("", series.query) and required_labels <= series.labels.items()
+        )
+        return Answer(tuple(matching))
 
     @property
     def values(self) -> tuple[float, ...]:
         """The values of all series."""
-        return tuple(value for one in self.series for value in one.values)
+        return tuple(value for series in self.series for value in series.values)
 
     @property
     def last(self) -> float:
@@ -53,14 +55,14 @@ class Answer:
         return min(self.values)
 
     def names(self, label: str, above: float = -math.inf) -> set[str]:
-        """The values of a label, of series that were above a value at some time."""
-        return {one.labels.get(label, "") for one in self.series if any(value > above for value in one.values)}
+        """Return a label's values among the series that exceeded `above` at some time."""
+        return {series.labels.get(label, "") for series in self.series if any(value > above for value in series.values)}
 
 
-def answer_of(found: Sequence[tuple[str, list[dict[str, Any]]]]) -> Answer:
-    """An answer from what Prometheus said to each query, by its letter."""
+def answer_of(query_results: Sequence[tuple[str, list[dict[str, Any]]]]) -> Answer:
+    """Build an `Answer` from pairs of a query's letter and its Prometheus results."""
     series = []
-    for letter, results in found:
+    for letter, results in query_results:
         for result in results:
             pairs = result["values"] if "values" in result else [result["value"]]
             numbers = tuple(value for _, text in pairs if not math.isnan(value := float(text)))

@@ -19,7 +19,7 @@ LATENCY_MS = 300
 NODES = 3
 
 _REFUSES = "#!/bin/sh\necho 'not today' >&2\nexit 1\n"
-_GIVES_WAY = "#!/bin/sh\necho '{\"touched\": 1}'\n"
+_SUCCEEDS = "#!/bin/sh\necho '{\"touched\": 1}'\n"
 _STUBBORN = """#!/bin/sh
 # The first try fails.
 if mkdir "{tried}" 2>/dev/null; then echo 'not yet' >&2; exit 1; fi
@@ -34,52 +34,52 @@ class ScenarioRecord:
     start: float
     end: float = 0.0
     leaders: list[str] = field(default_factory=list)
-    """Addresses of the peers that led, in their order."""
+    """The addresses of the peers that led, in order."""
     tasks: dict[str, str] = field(default_factory=dict)
-    """What each task was for, and its id."""
+    """The ID of each task, by its name in the scenario."""
     killed: str = ""
     """The node whose peer was killed."""
 
 
 def plugins(folder: Path) -> Path:
-    """Executables of the operator: one refuses, one is reverted at the second try only."""
+    """Write two plug-ins: one fails to inject, and one reverts only on the second attempt."""
     for name, inject, revert in (
-        ("refuses", _REFUSES, _GIVES_WAY),
-        ("stubborn", _GIVES_WAY, _STUBBORN.format(tried=folder / "tried")),
+        ("refuses", _REFUSES, _SUCCEEDS),
+        ("stubborn", _SUCCEEDS, _STUBBORN.format(tried=folder / "tried")),
     ):
         (folder / name).mkdir(parents=True)
-        for what, text in (("inject", inject), ("revert", revert)):
-            (folder / name / what).write_text(text)
-            (folder / name / what).chmod(0o755)
+        for action, text in (("inject", inject), ("revert", revert)):
+            (folder / name / action).write_text(text)
+            (folder / name / action).chmod(0o755)
     return folder
 
 
-def play(cluster: Cluster, shop: Shop, began: float) -> ScenarioRecord:
-    """Run the experiments and kill the leader; what happened."""
-    story = ScenarioRecord(began)
-    with _cache(cluster.running()[0]) as use:
-        use()  # a rate needs a count that was there before
+def play(cluster: Cluster, shop: Shop, start: float) -> ScenarioRecord:
+    """Run the experiments, kill the leader, and return a record of what happened."""
+    record = ScenarioRecord(start)
+    with _cache(cluster.running()[0]) as send_commands:
+        send_commands()  # A rate needs an earlier sample of the counter.
         wait_until(lambda: all(map(_predicts, cluster.running())), 300, "the analysts know what is usual", 1)
-        use()
-    story.leaders.append(_address(cluster.leader()))
+        send_commands()
+    record.leaders.append(_address(cluster.leader()))
     safety = {"maxNodes": NODES, "abortOnHealthBelow": 20}
-    _run(cluster, story, "slow", "parallel", [_step("latency", 12, latencyMs=LATENCY_MS)], safety=safety)
-    _run(cluster, story, "limited", "sequential", [_step("rate_limit", 3, requestsPerSecond=2)])
-    _run(cluster, story, "failing", "parallel", [_step("custom", 3, plugin="refuses")], {"names": ["node-2"]})
-    _run(cluster, story, "stubborn", "leaderAssigned", [_step("custom", 3, plugin="stubborn")])
+    _run(cluster, record, "slow", "parallel", [_step("latency", 12, latencyMs=LATENCY_MS)], safety=safety)
+    _run(cluster, record, "limited", "sequential", [_step("rate_limit", 3, requestsPerSecond=2)])
+    _run(cluster, record, "failing", "parallel", [_step("custom", 3, plugin="refuses")], {"names": ["node-2"]})
+    _run(cluster, record, "stubborn", "leaderAssigned", [_step("custom", 3, plugin="stubborn")])
     twice = [_step("http_error", 5, statusCode=503), _step("latency", 3, latencyMs=LATENCY_MS)]
-    _run(cluster, story, "twice", "peerToPeer", twice)
-    _kill_the_leader(cluster, shop, story)
-    story.end = time.time()
-    return story
+    _run(cluster, record, "twice", "peerToPeer", twice)
+    _kill_the_leader(cluster, shop, record)
+    record.end = time.time()
+    return record
 
 
 @contextlib.contextmanager
 def _cache(peer: PeerProcess) -> Iterator[Callable[[], None]]:
-    """A Redis behind a proxy, and what sends it a command that succeeds and one that fails."""
+    """Run Redis behind a proxy, and yield a function that sends one good and one failing command."""
     port = free_port()
 
-    def use() -> None:
+    def send_commands() -> None:
         before = peer.get("/api/v1/proxies").get("operations")
         with socket.create_connection(("127.0.0.1", port), 20) as client:
             for command in (b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n"):
@@ -91,7 +91,7 @@ def _cache(peer: PeerProcess) -> Iterator[Callable[[], None]]:
         peer.post(
             "/api/v1/proxies", {"name": "cache", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{server}"}
         )
-        yield use
+        yield send_commands
         peer.delete("/api/v1/proxies/cache")
 
 
@@ -103,7 +103,7 @@ def _step(scenario: str, seconds: float, **parameters: Any) -> dict[str, Any]:
 
 def _run(
     cluster: Cluster,
-    story: ScenarioRecord,
+    record: ScenarioRecord,
     name: str,
     mode: str,
     steps: list[dict[str, Any]],
@@ -112,32 +112,32 @@ def _run(
 ) -> None:
     document = orchestration(mode, steps, targets, **spec)
     document["metadata"]["name"] = name
-    story.tasks[name] = cluster.submit(document)
-    cluster.wait_task(story.tasks[name], 60)
+    record.tasks[name] = cluster.submit(document)
+    cluster.wait_task(record.tasks[name], 60)
 
 
-def _kill_the_leader(cluster: Cluster, shop: Shop, story: ScenarioRecord) -> None:
-    """While a task runs on all; it comes back and is told of its past."""
+def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
+    """Kill the leader while a task runs on all nodes, then restart it and let it catch up."""
     steps = [_step("latency", 10, latencyMs=LATENCY_MS)]
     document = orchestration("parallel", steps, safety={"maxNodes": NODES})
     document["metadata"]["name"] = "survives"
     document["spec"]["steps"][0]["continueOnFailure"] = True
     killed = cluster.leader()
     other = next(peer for peer in cluster.running() if peer is not killed)
-    story.tasks["survives"] = cluster.submit(document, other)
+    record.tasks["survives"] = cluster.submit(document, other)
     wait_until(lambda: other.get("/api/v1/faults/active")["faults"], 20, "the fault is on")
     killed.kill()
-    story.killed = killed.name
+    record.killed = killed.name
     leader = cluster.leader(among=cluster.running())
-    story.leaders.append(_address(leader))
-    cluster.wait_task(story.tasks["survives"], 60, other)
+    record.leaders.append(_address(leader))
+    cluster.wait_task(record.tasks["survives"], 60, other)
     killed.start()
     cluster.wait_ready()
     shop.wait_clean()
 
 
 def _predicts(peer: PeerProcess) -> bool:
-    """Whether its analyst has seen enough to predict."""
+    """Return whether the peer's analyst has enough data to predict."""
     return "raftchaos_predictions_total 0.0" not in peer.get("/metrics")
 
 

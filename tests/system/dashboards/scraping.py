@@ -18,12 +18,12 @@ from tests.support.processes.cluster_driver import Cluster, wait_until
 SHIPPED = Path(__file__).parents[3] / "deploy" / "prometheus"
 
 
-class QueryFailed(LookupError):
-    """What Prometheus says is wrong with an expression, or with itself."""
+class QueryFailedError(LookupError):
+    """Prometheus reported an error in an expression or in itself."""
 
 
 class Prometheus:
-    """One server, in a folder of its own; it scrapes each peer every second."""
+    """A Prometheus server in its own folder, which scrapes each peer every second."""
 
     def __init__(self, folder: Path, cluster: Cluster) -> None:
         self.folder = folder
@@ -45,7 +45,7 @@ class Prometheus:
         wait_until(lambda: self.get("/-/ready"), 30, f"Prometheus is ready\n{self.log.read_text()}")
 
     def _settings(self, cluster: Cluster) -> dict[str, Any]:
-        """The shipped configuration with the addresses and files of this test."""
+        """Return the shipped configuration with the addresses and files of this test."""
         settings: dict[str, Any] = yaml.safe_load((SHIPPED / "raftchaos.yml").read_text())
         settings["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
         settings["rule_files"] = [str(SHIPPED / "rules" / "*.yml")]
@@ -66,36 +66,36 @@ class Prometheus:
         return file
 
     def get(self, path: str, **parameters: str) -> str:
-        """The answer of its HTTP API."""
+        """Return the body of a response of the HTTP API."""
         query = f"?{urllib.parse.urlencode(parameters)}" if parameters else ""
         try:
-            with urllib.request.urlopen(f"http://{self.address}{path}{query}", timeout=30) as answer:
-                return str(answer.read().decode())
+            with urllib.request.urlopen(f"http://{self.address}{path}{query}", timeout=30) as response:
+                return str(response.read().decode())
         except urllib.error.HTTPError as error:
-            raise QueryFailed(error.read().decode()) from error
+            raise QueryFailedError(error.read().decode()) from error
 
     def instant(self, expression: str, at: float) -> list[dict[str, Any]]:
-        """The series of an expression at a time."""
+        """Return the series of an expression at one time."""
         return self._data("/api/v1/query", query=expression, time=str(at))
 
     def range(self, expression: str, start: float, end: float, step: float = 1.0) -> list[dict[str, Any]]:
-        """The series of an expression over a time."""
+        """Return the series of an expression over a period."""
         return self._data("/api/v1/query_range", query=expression, start=str(start), end=str(end), step=str(step))
 
     def label_values(self, label: str, series: str, start: float, end: float) -> list[str]:
-        """What a variable of a dashboard offers."""
-        found = self.get(f"/api/v1/label/{label}/values", **{"match[]": series, "start": str(start), "end": str(end)})
-        return list(json.loads(found)["data"])
+        """Return the values that a dashboard variable would offer."""
+        body = self.get(f"/api/v1/label/{label}/values", **{"match[]": series, "start": str(start), "end": str(end)})
+        return list(json.loads(body)["data"])
 
     def _data(self, path: str, **parameters: str) -> list[dict[str, Any]]:
-        answer = json.loads(self.get(path, **parameters))
-        if answer["status"] != "success":
-            raise QueryFailed(str(answer))
-        result = answer["data"]["result"]
-        return result if answer["data"]["resultType"] != "scalar" else [{"metric": {}, "value": result}]
+        response = json.loads(self.get(path, **parameters))
+        if response["status"] != "success":
+            raise QueryFailedError(str(response))
+        result = response["data"]["result"]
+        return result if response["data"]["resultType"] != "scalar" else [{"metric": {}, "value": result}]
 
     def close(self) -> None:
-        """End it."""
+        """Stop the server."""
         self.process.terminate()
         try:
             self.process.wait(20)

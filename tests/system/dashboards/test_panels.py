@@ -1,4 +1,4 @@
-"""Every expression of every dashboard, answered by a real Prometheus over a real experiment: not empty, and true."""
+"""Tests that every dashboard expression returns correct data from a real Prometheus after real experiments."""
 
 from __future__ import annotations
 
@@ -16,36 +16,36 @@ from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
-from tests.system.dashboards.watched import Seen, watched
+from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
 
 pytestmark = pytest.mark.timeout(600)
-"""The first test plays the story, which takes one to two minutes on a machine that has nothing else to do."""
+"""The first test runs the scenario, which takes one to two minutes on an idle machine."""
 
 IN_KUBERNETES = f"{kubernetes.NAME}.json"
-"""Its test is where Kubernetes is: `tests/system/kubernetes/pods`."""
+"""This dashboard is tested in `tests/system/kubernetes/pods`, which has a Kubernetes cluster."""
 DOCUMENTS = {
     file.name: json.loads(file.read_text()) for file in sorted(FOLDER.glob("*.json")) if file.name != IN_KUBERNETES
 }
 PANELS = [(name, panel["title"]) for name, document in DOCUMENTS.items() for panel in lint.panels(document)]
 
 
-TRIES = 2
-PLAYED: list[float] = []
-"""When the story was begun, since it last went well."""
+MAX_ATTEMPTS = 2
+ATTEMPT_TIMES: list[float] = []
+"""The start time of each attempt to run the scenario since the last success."""
 
-STILL = {
+UNCHANGED = {
     "raftchaos_raft_snapshot_seconds": "a log of less than 16 MiB is not replaced by a snapshot",
     "raftchaos_recording_dropped_total": "nothing is lost",
     "raftchaos_process_restarts_total": "no process is killed but a main",
     "raftchaos_notices_dropped_total": "a receiver that fails does so once",
     "raftchaos_audit_lost_total": "the disk takes every line",
 }
-"""What does not move in this story."""
+"""The metrics that do not change in this scenario, each with the reason."""
 
 
 _ENDED = "no experiment has ended"
 _HOUR = "forecasts begin after half an hour, and come due half an hour later"
-LATER = {
+EMPTY_AT_FIRST = {
     "Success rate": _ENDED,
     "Task duration": _ENDED,
     "Duration of steps": _ENDED,
@@ -60,36 +60,42 @@ LATER = {
     "Forecast error": _HOUR,
     **dict.fromkeys(DECOMPOSITIONS, "a decomposition needs ten steps of five minutes"),
 }
-"""What a panel may be waiting for while the first experiment runs. It says that it is empty."""
+"""The panels that may still be empty during the first experiment, each with the reason."""
 
 
 @pytest.fixture(scope="module")
-def seen(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Iterator[Seen]:
-    """Three peers with a shop, scraped each second while the story is played."""
+def scraped(
+    tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]
+) -> Iterator[ScrapedScenario]:
+    """Provide three peers with a shop that were scraped every second during the scenario."""
     require(shutil.which("prometheus") is not None, "prometheus (Debian: prometheus)")
-    if len(PLAYED) == TRIES:
-        pytest.fail("the story could not be played; the first failures here say why")  # each try takes minutes
-    PLAYED.append(time.monotonic())
-    with watched(tmp_path_factory.mktemp("dashboards")) as (_, seen):
-        PLAYED.clear()
-        yield seen
+    if len(ATTEMPT_TIMES) == MAX_ATTEMPTS:
+        # Each attempt takes minutes.
+        pytest.fail("the scenario could not be run; see the first failures in this file")
+    ATTEMPT_TIMES.append(time.monotonic())
+    with scraped_scenario(tmp_path_factory.mktemp("dashboards")) as (_, scraped):
+        ATTEMPT_TIMES.clear()
+        yield scraped
 
 
 @pytest.mark.parametrize(("dashboard", "title"), PANELS)
-def test_a_panel_shows_what_was(seen: Seen, dashboard: str, title: str) -> None:
-    panel = next(one for one in lint.panels(DOCUMENTS[dashboard]) if one["title"] == title)
-    answer = seen.answer(panel)
-    assert FACTS[dashboard][title](answer, seen.story), [
-        (one.query, one.labels, one.values[-5:]) for one in answer.series
+def test_a_panel_shows_what_happened(scraped: ScrapedScenario, dashboard: str, title: str) -> None:
+    panel = next(panel for panel in lint.panels(DOCUMENTS[dashboard]) if panel["title"] == title)
+    answer = scraped.answer(panel)
+    assert FACTS[dashboard][title](answer, scraped.record), [
+        (series.query, series.labels, series.values[-5:]) for series in answer.series
     ]
 
 
 @pytest.mark.parametrize("dashboard", sorted(DOCUMENTS))
-def test_the_first_experiment_fills_the_panels(seen: Seen, dashboard: str) -> None:
-    running = f'raftchaos_task_status{{task="{seen.story.tasks["slow"]}", status="running"}} == 1'
-    last = [series["values"][-1][0] for series in seen.prometheus.range(running, seen.story.start, seen.story.end)]
-    empty = {panel["title"] for panel in lint.panels(DOCUMENTS[dashboard]) if seen.empty_at(panel, min(last))}
-    assert empty <= set(LATER)
+def test_the_first_experiment_fills_the_panels(scraped: ScrapedScenario, dashboard: str) -> None:
+    running = f'raftchaos_task_status{{task="{scraped.record.tasks["slow"]}", status="running"}} == 1'
+    last_times = [
+        series["values"][-1][0]
+        for series in scraped.prometheus.range(running, scraped.record.start, scraped.record.end)
+    ]
+    empty = {panel["title"] for panel in lint.panels(DOCUMENTS[dashboard]) if scraped.empty_at(panel, min(last_times))}
+    assert empty <= set(EMPTY_AT_FIRST)
 
 
 def test_there_is_a_fact_for_each_panel() -> None:
@@ -99,33 +105,34 @@ def test_there_is_a_fact_for_each_panel() -> None:
 
 
 @pytest.mark.parametrize("dashboard", sorted(DOCUMENTS))
-def test_variables_and_annotations_have_values(seen: Seen, dashboard: str) -> None:
-    document, story = DOCUMENTS[dashboard], seen.story
+def test_variables_and_annotations_have_values(scraped: ScrapedScenario, dashboard: str) -> None:
+    document = DOCUMENTS[dashboard]
+    record = scraped.record
     for variable in document["templating"]["list"]:
         if variable["type"] == "query":
-            series = seen.expanded(lint.variable_selector(variable))
+            series = scraped.expanded(lint.variable_selector(variable))
             label = variable["query"].rpartition(",")[2].strip(" )")
-            assert seen.prometheus.label_values(label, series, story.start, story.end), variable["name"]
+            assert scraped.prometheus.label_values(label, series, record.start, record.end), variable["name"]
     for annotation in document["annotations"]["list"]:
-        assert seen.prometheus.range(seen.expanded(annotation["expr"]), story.start, story.end)
+        assert scraped.prometheus.range(scraped.expanded(annotation["expr"]), record.start, record.end)
 
 
-def test_every_metric_moves(seen: Seen) -> None:
-    """Each is there, with a number, and each counter and histogram has counted."""
-    still = []
+def test_every_metric_moves(scraped: ScrapedScenario) -> None:
+    """Each metric has a numeric value, and each counter and histogram has counted something."""
+    unchanged = []
     for metric in METRICS:
         name = f"{metric.name}_count" if metric.type == "histogram" else metric.name
-        results = seen.prometheus.range(name, seen.story.start, seen.story.end)
+        results = scraped.prometheus.range(name, scraped.record.start, scraped.record.end)
         answer = answer_of([("A", results)])
         if not answer.values or (metric.type != "gauge" and answer.peak == 0):
-            still.append(metric.name)
-    assert set(still) <= set(STILL), still
+            unchanged.append(metric.name)
+    assert set(unchanged) <= set(UNCHANGED), unchanged
 
 
-def test_the_rules_record_and_only_what_was_wrong_alerts(seen: Seen) -> None:
+def test_the_rules_record_and_only_real_problems_alert(scraped: ScrapedScenario) -> None:
     def names(expression: str, label: str) -> set[str]:
-        found = seen.prometheus.range(expression, seen.story.start, seen.story.end)
-        return {series["metric"][label] for series in found}
+        results = scraped.prometheus.range(expression, scraped.record.start, scraped.record.end)
+        return {series["metric"][label] for series in results}
 
     assert names('{__name__=~"job:.+"}', "__name__") == {
         rule["record"] for rule in prometheus_rules() if "record" in rule

@@ -1,4 +1,4 @@
-"""Prometheus' own tool on the rules: they are valid, and each alert fires in its case and not in its neighbour's."""
+"""Tests with `promtool` that the rules are valid, and that each alert fires in its case but not in a similar one."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ RULES = sorted((SHIPPED / "rules").glob("*.yml"))
 
 @pytest.fixture
 def promtool(require: Callable[[bool, str], None]) -> Callable[..., str]:
-    """Runs it; what it prints. Fails the test if it finds something wrong."""
+    """Return a function that runs `promtool`, asserts that it succeeds and returns its output."""
     require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
 
-    def run(*words: str) -> str:
-        done = subprocess.run(["promtool", *words], capture_output=True, text=True, timeout=60)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+    def run(*arguments: str) -> str:
+        process = subprocess.run(["promtool", *arguments], capture_output=True, text=True, timeout=60)
+        assert process.returncode == 0, process.stdout + process.stderr
+        return process.stdout
 
     return run
 
@@ -33,15 +33,15 @@ def test_the_rules_and_the_configuration_are_valid(promtool: Callable[..., str])
 
 
 def test_the_configuration_for_kubernetes_is_valid(promtool: Callable[..., str], tmp_path: Path) -> None:
-    """But for the discovery itself, which Debian's Prometheus is built without."""
+    """Service discovery is left out, because Debian's Prometheus is built without it."""
     settings = yaml.safe_load((SHIPPED / "raftchaos-kubernetes.yml").read_text())
-    searches = [search for job in settings["scrape_configs"] for search in job.pop("kubernetes_sd_configs")]
-    assert {search["role"] for search in searches} == {"pod"}
+    discoveries = [discovery for job in settings["scrape_configs"] for discovery in job.pop("kubernetes_sd_configs")]
+    assert {discovery["role"] for discovery in discoveries} == {"pod"}
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(settings))
     promtool("check", "config", "--syntax-only", str(tmp_path / "prometheus.yml"))
 
 
-def test_the_example_for_alertmanager_calls_somebody_for_what_is_critical(require: Callable[[bool, str], None]) -> None:
+def test_the_alertmanager_example_pages_for_critical_alerts(require: Callable[[bool, str], None]) -> None:
     require(shutil.which("amtool") is not None, "amtool (Debian: prometheus-alertmanager)")
     rules = yaml.safe_load((SHIPPED / "rules" / "raftchaos-alerts.yml").read_text())
     severities = {rule["labels"]["severity"] for group in rules["groups"] for rule in group["rules"]}
@@ -49,8 +49,8 @@ def test_the_example_for_alertmanager_calls_somebody_for_what_is_critical(requir
     assert routes == {"critical": "pager", "warning": "chat"}
 
 
-def _amtool(*words: str) -> str:
-    command = ["amtool", *words, "--config.file", str(SHIPPED / "raftchaos-alertmanager.yml")]
+def _amtool(*arguments: str) -> str:
+    command = ["amtool", *arguments, "--config.file", str(SHIPPED / "raftchaos-alertmanager.yml")]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout.strip()
 
 

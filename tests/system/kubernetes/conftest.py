@@ -1,4 +1,4 @@
-"""One API server for all tests of this folder, which one process runs; each leaves it as it was."""
+"""The API server that the tests of this folder share. One worker runs them, and each must restore its state."""
 
 from __future__ import annotations
 
@@ -13,23 +13,26 @@ from tests.support.real_kubernetes.operator_driver import OperatorDriver
 
 
 @pytest.fixture(scope="session")
-def world(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperatorDriver]:
+def operator(
+    require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[OperatorDriver]:
     require(not missing_api_server_requirement(), missing_api_server_requirement())
     root = tmp_path_factory.mktemp("kubernetes")
     api = KubernetesApi(root)
-    cluster, upstream = Cluster(root / "peers"), Upstream()
+    cluster = Cluster(root / "peers")
+    upstream = Upstream()
     (root / "peers").mkdir()
     shop = Shop(cluster, upstream)
-    made = None
+    driver = None
     try:
         api.start()
         shop.start(1)
-        made = OperatorDriver(root, api, shop)
-        made.start()
-        yield made
+        driver = OperatorDriver(root, api, shop)
+        driver.start()
+        yield driver
     finally:
-        if made is not None:
-            made.kill()
+        if driver is not None:
+            driver.kill()
         shop.close()
         cluster.end()
         upstream.close()

@@ -1,4 +1,4 @@
-"""What the API server refuses by itself, while no operator is asked."""
+"""Tests of what the API server refuses by the schema alone, without the admission webhook."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ STEP = {"name": "a", "scenario": "latency"}
 
 
 @pytest.fixture(scope="module", autouse=True)
-def nobody_is_asked(world: OperatorDriver) -> Iterator[None]:
-    webhook = world.api.get(WEBHOOK_CONFIG_PATH)
-    world.api.ask("DELETE", WEBHOOK_CONFIG_PATH)
+def without_webhook(operator: OperatorDriver) -> Iterator[None]:
+    webhook = operator.api.get(WEBHOOK_CONFIG_PATH)
+    operator.api.ask("DELETE", WEBHOOK_CONFIG_PATH)
     yield
-    world.api.create({**webhook, "metadata": {"name": webhook["metadata"]["name"]}})
+    operator.api.create({**webhook, "metadata": {"name": webhook["metadata"]["name"]}})
 
 
-def _refusal(world: OperatorDriver, spec: Json, name: str = "tried") -> str:
-    """Why the server would refuse a spec; empty if it takes it."""
+def _server_error(operator: OperatorDriver, spec: Json, name: str = "tried") -> str:
+    """Return the server's reason for refusing a spec, or "" if it accepts the spec."""
     try:
-        world.api.create(experiment_resource({"name": name}, spec), "?dryRun=All&fieldValidation=Strict")
+        operator.api.create(experiment_resource({"name": name}, spec), "?dryRun=All&fieldValidation=Strict")
     except ApiError as error:
         if error.status in (400, 422):
             return str(error.body["message"])
@@ -40,8 +40,8 @@ def _refusal(world: OperatorDriver, spec: Json, name: str = "tried") -> str:
     return ""
 
 
-def _invalid(spec: Json, name: str = "tried") -> str:
-    """Why a file with this spec is refused; empty if it is taken."""
+def _model_error(spec: Json, name: str = "tried") -> str:
+    """Return the model's reason for refusing a spec, or "" if it accepts the spec."""
     try:
         parse_model_or_raise(ChaosOrchestration, experiment_resource({"name": name}, spec))
     except InvalidDocument as error:
@@ -49,20 +49,24 @@ def _invalid(spec: Json, name: str = "tried") -> str:
     return ""
 
 
-def _alone(spec: Json) -> Json:
-    """A search stands in place of the steps."""
+def _without_redundant_steps(spec: Json) -> Json:
+    """Drop the steps from a spec that has an exploration, which replaces them."""
     return {name: value for name, value in spec.items() if name != "steps" or "explore" not in spec}
 
 
-def test_the_server_keeps_every_bound_of_the_language(world: OperatorDriver) -> None:
+def test_the_server_keeps_every_bound_of_the_language(operator: OperatorDriver) -> None:
     schema = build_crds()[0]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-    tried = [BoundaryCase(case.place, _alone(case.good), _alone(case.bad)) for case in boundary_cases(schema)]
-    found = [case for case in tried if not _invalid(case.good)]  # others break a rule between fields
-    assert len(found) > 95
-    for case in found:
-        assert not _refusal(world, case.good), case
-        assert _invalid(case.bad), case
-        assert _refusal(world, case.bad), case
+    all_cases = [
+        BoundaryCase(case.place, _without_redundant_steps(case.good), _without_redundant_steps(case.bad))
+        for case in boundary_cases(schema)
+    ]
+    # The other cases break a rule that spans several fields.
+    cases = [case for case in all_cases if not _model_error(case.good)]
+    assert len(cases) > 95
+    for case in cases:
+        assert not _server_error(operator, case.good), case
+        assert _model_error(case.bad), case
+        assert _server_error(operator, case.bad), case
 
 
 @pytest.mark.parametrize(
@@ -84,15 +88,15 @@ def test_the_server_keeps_every_bound_of_the_language(world: OperatorDriver) -> 
         ({"sted": 1}, "sted"),
     ],
 )
-def test_the_server_refuses_in_the_words_of_the_command_line(world: OperatorDriver, more: Json, words: str) -> None:
+def test_the_server_refuses_in_the_words_of_the_command_line(operator: OperatorDriver, more: Json, words: str) -> None:
     spec = {"steps": [STEP], **more}
-    assert words in _invalid(spec)
-    assert words in _refusal(world, spec)
+    assert words in _model_error(spec)
+    assert words in _server_error(operator, spec)
 
 
-def test_the_name_is_one_that_a_cluster_takes(world: OperatorDriver) -> None:
+def test_the_name_is_one_that_a_cluster_takes(operator: OperatorDriver) -> None:
     spec = {"steps": [STEP]}
-    assert _refusal(world, spec, "a" * 63) == _invalid(spec, "a" * 63) == ""
+    assert _server_error(operator, spec, "a" * 63) == _model_error(spec, "a" * 63) == ""
     for name in ("a.b", "a" * 64):
-        assert "lower-case letters" in _invalid(spec, name)
-        assert "lower-case letters" in _refusal(world, spec, name)
+        assert "lower-case letters" in _model_error(spec, name)
+        assert "lower-case letters" in _server_error(operator, spec, name)

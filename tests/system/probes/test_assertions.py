@@ -1,5 +1,7 @@
-"""Clients that people have, behind real proxies: an nginx that retries, one whose circuit breaker opens, and a
-Prometheus that notices."""
+"""Tests of assertions with real clients behind real proxies.
+
+One nginx upstream retries, another opens its circuit breaker, and a Prometheus detects the fault.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ RULES = {"groups": [{"name": "test", "rules": [{"alert": "PaymentsFail", "expr":
 
 
 def prometheus(folder: Path, scraped: int, port: int) -> tuple[str, ...]:
-    """One that scrapes this port each second, and has an alert for it."""
+    """Return the command of a Prometheus that scrapes this port every second and has an alert for it."""
     (folder / "rules.yml").write_text(yaml.safe_dump(RULES))
     settings = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
@@ -39,16 +41,16 @@ def prometheus(folder: Path, scraped: int, port: int) -> tuple[str, ...]:
         "scrape_configs": [{"job_name": "payments", "static_configs": [{"targets": [f"127.0.0.1:{scraped}"]}]}],
     }
     (folder / "prometheus.yml").write_text(yaml.safe_dump(settings))
-    words = ("--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}")
-    return ("prometheus", *words)
+    options = ("--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}")
+    return ("prometheus", *options)
 
 
 def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_path: Path) -> None:
     shop, payments, retried, broken, monitoring = (free_port() for _ in range(5))
-    given = {"folder": tmp_path, "shop": shop, "payments": payments}
-    given["retries"] = 3 * f"server 127.0.0.1:{retried} max_fails=0; "
-    given["breaks"] = 2 * f"server 127.0.0.1:{broken} max_fails=5 fail_timeout=8s; "
-    (tmp_path / "nginx.conf").write_text(NGINX.format(**given))
+    placeholders = {"folder": tmp_path, "shop": shop, "payments": payments}
+    placeholders["retries"] = 3 * f"server 127.0.0.1:{retried} max_fails=0; "
+    placeholders["breaks"] = 2 * f"server 127.0.0.1:{broken} max_fails=5 fail_timeout=8s; "
+    (tmp_path / "nginx.conf").write_text(NGINX.format(**placeholders))
     proxies = [
         {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{payments}"}
         for name, port in (("retried", retried), ("broken", broken))
@@ -68,12 +70,12 @@ def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_pa
             {"name": path, "url": f"http://127.0.0.1:{shop}/{path}", "requestsPerSecond": 20}
             for path in ("retries", "breaks")
         ]
-        asserted = [
+        assertions = [
             {"proxy": name, claim: bound}
             for name in ("retried", "broken")
             for claim, bound in (("retryAmplificationBelow", 2), ("breakerOpensWithinSeconds", 5))
         ]
-        asserted.append({"probe": "pager", "detectsWithinSeconds": 15})
+        assertions.append({"probe": "pager", "detectsWithinSeconds": 15})
         pager = {
             "name": "pager",
             "type": "alert",
@@ -81,15 +83,17 @@ def test_retries_an_open_breaker_and_the_time_to_detect(cluster: Cluster, tmp_pa
             "during": ["before"],
             "timeoutSeconds": 5,
         }
-        wanted = orchestration("parallel", [step], load=load, steadyState=[pager], assertions=asserted)
-        view = cluster.wait_task(cluster.submit(wanted), 120)
-    found = {one["name"]: (one["held"], one["told"]) for one in view["service"]["assertions"]}
-    assert {name: held for name, (held, _) in found.items()} == {
+        document = orchestration("parallel", [step], load=load, steadyState=[pager], assertions=assertions)
+        view = cluster.wait_task(cluster.submit(document), 120)
+    outcomes = {
+        assertion["name"]: (assertion["held"], assertion["told"]) for assertion in view["service"]["assertions"]
+    }
+    assert {name: held for name, (held, _) in outcomes.items()} == {
         "retried: retryAmplificationBelow 2": False,
         "retried: breakerOpensWithinSeconds 5": False,
         "broken: retryAmplificationBelow 2": True,
         "broken: breakerOpensWithinSeconds 5": True,
         "pager: detectsWithinSeconds 15": True,
-    }, found
+    }, outcomes
     assert view["verdict"] == "failed"
-    assert view["reason"].startswith(f"assertion: {found['retried: retryAmplificationBelow 2'][1]}")
+    assert view["reason"].startswith(f"assertion: {outcomes['retried: retryAmplificationBelow 2'][1]}")

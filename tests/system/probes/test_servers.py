@@ -1,4 +1,4 @@
-"""Probes of the servers that people have: nginx with TLS, Prometheus, Alertmanager."""
+"""Tests of probes against real servers: nginx with TLS, Prometheus and Alertmanager."""
 
 from __future__ import annotations
 
@@ -38,20 +38,20 @@ from tests.support.services.real_servers import nginx as nginx_server
 from tests.support.services.real_servers import running_server
 
 
-def asked(type_: str, parameters: dict[str, Any], **expect: Any) -> ProbeFailure | None:
+def probe_failure(type_: str, parameters: dict[str, Any], **expect: Any) -> ProbeFailure | None:
     probe = ResolvedProbe(type_, type_, parameters, expect, timeout_seconds=30.0)
 
-    async def ask() -> ProbeResult:
+    async def run_probe() -> ProbeResult:
         result = await run_probe_once("", probe, create_prober(probe, ProbePolicy()))
-        await asyncio.sleep(0.05)  # the loop closes the connection afterwards
+        await asyncio.sleep(0.05)  # The event loop closes the connection afterwards.
         return result
 
-    return asyncio.run(ask()).failure
+    return asyncio.run(run_probe()).failure
 
 
 @pytest.fixture
 def nginx(tmp_path: Path) -> Iterator[str]:
-    """One with a certificate for localhost that only `cert.pem` vouches for."""
+    """Provide an nginx with a self-signed certificate for localhost, which is in `cert.pem`."""
     subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
     files = ["-keyout", "key.pem", "-out", "cert.pem"]
     subprocess.run(
@@ -83,32 +83,34 @@ def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     trusted = {"url": f"{nginx}/health", "caFile": str(tmp_path / "cert.pem")}
     body = {"jsonPath": "$.status", "equals": "up"}
     headers = {"content-type": ["application/json*"], "Server": ["nginx*"]}
-    assert asked("http", trusted, status=[200], headers=headers, body=body, belowMs=20_000) is None
-    assert asked("http", {"url": f"{nginx}/health", "verify": False}) is None
-    failure = asked("http", {"url": f"{nginx}/health"})
+    assert probe_failure("http", trusted, status=[200], headers=headers, body=body, belowMs=20_000) is None
+    assert probe_failure("http", {"url": f"{nginx}/health", "verify": False}) is None
+    failure = probe_failure("http", {"url": f"{nginx}/health"})
     assert isinstance(failure, TlsHandshakeFailed)
     assert failure.verify_error is not None
-    assert asked("http", {**trusted, "url": f"{nginx}/loop"}, status=["3xx"]) is None
-    failure = asked("http", {**trusted, "url": f"{nginx}/loop"})
+    assert probe_failure("http", {**trusted, "url": f"{nginx}/loop"}, status=["3xx"]) is None
+    failure = probe_failure("http", {**trusted, "url": f"{nginx}/loop"})
     assert failure == UnexpectedStatus(302, ("2xx",), redirect=f"{nginx}/loop")
-    assert asked("http", {**trusted, "url": nginx}) == UnexpectedStatus(503, ("2xx",))
+    assert probe_failure("http", {**trusted, "url": nginx}) == UnexpectedStatus(503, ("2xx",))
 
 
 def test_answers_are_read_as_a_browser_reads_them(nginx: str, tmp_path: Path) -> None:
-    """Some servers compress although nobody asked for it."""
+    """Some servers compress a response although the client did not request it."""
     state = b'{"state": "ok"}'
     files = {"gzip": gzip.compress(state), "bom": b"\xef\xbb\xbf" + state, "latin": "Straße".encode("latin-1")}
     for name, body in files.items():
         (tmp_path / name).write_bytes(body)
 
-    def said(name: str, **expect: Any) -> ProbeFailure | None:
-        return asked("http", {"url": f"{nginx}/odd/{name}", "verify": False}, **expect)
+    def check_file(name: str, **expect: Any) -> ProbeFailure | None:
+        return probe_failure("http", {"url": f"{nginx}/odd/{name}", "verify": False}, **expect)
 
     for name in "gzip", "bom":
-        assert said(name, body={"jsonPath": "$.state", "equals": "ok"}) is None
-    assert said("latin", body={"contains": "Straße"}) is None
-    assert said("bom", headers={"set-cookie": ["id=*"]}) is None
-    assert said("bom", headers={"set-cookie": ["no"]}) == HeaderMismatch("set-cookie", ("lang=en", "id=1"), ("no",))
+        assert check_file(name, body={"jsonPath": "$.state", "equals": "ok"}) is None
+    assert check_file("latin", body={"contains": "Straße"}) is None
+    assert check_file("bom", headers={"set-cookie": ["id=*"]}) is None
+    assert check_file("bom", headers={"set-cookie": ["no"]}) == HeaderMismatch(
+        "set-cookie", ("lang=en", "id=1"), ("no",)
+    )
 
 
 RULES = {
@@ -129,19 +131,19 @@ RULES = {
 
 @pytest.fixture
 def alertmanager(tmp_path: Path) -> Iterator[str]:
-    """One without receivers."""
+    """Provide an Alertmanager without receivers."""
     (tmp_path / "am.yml").write_text(yaml.safe_dump({"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}))
     port = free_port()
-    words = ["--config.file=am.yml", "--storage.path=am", "--cluster.listen-address=", "--web.ui-path=."]
+    options = ["--config.file=am.yml", "--storage.path=am", "--cluster.listen-address=", "--web.ui-path=."]
     with running_server(
-        tmp_path, port, "prometheus-alertmanager", *words, f"--web.listen-address=127.0.0.1:{port}"
-    ) as there:
-        yield there
+        tmp_path, port, "prometheus-alertmanager", *options, f"--web.listen-address=127.0.0.1:{port}"
+    ) as address:
+        yield address
 
 
 @contextlib.contextmanager
-def telling(tmp_path: Path, alertmanager: str) -> Iterator[str]:
-    """A Prometheus that tells its alerts to the Alertmanager."""
+def alerting_prometheus(tmp_path: Path, alertmanager: str) -> Iterator[str]:
+    """Run a Prometheus that sends its alerts to the Alertmanager."""
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(RULES))
     settings = {
         "rule_files": ["rules.yml"],
@@ -149,25 +151,25 @@ def telling(tmp_path: Path, alertmanager: str) -> Iterator[str]:
     }
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(settings))
     port = free_port()
-    words = [
+    options = [
         "--config.file=prometheus.yml",
         "--storage.tsdb.path=data",
         "--rules.alert.resend-delay=1s",
         f"--web.listen-address=127.0.0.1:{port}",
     ]
-    with running_server(tmp_path, port, "prometheus", *words) as there:
-        yield there
+    with running_server(tmp_path, port, "prometheus", *options) as address:
+        yield address
 
 
 @pytest.fixture
 def prometheus(tmp_path: Path, alertmanager: str) -> Iterator[str]:
-    with telling(tmp_path, alertmanager) as there:
-        yield there
+    with alerting_prometheus(tmp_path, alertmanager) as address:
+        yield address
 
 
 def test_values_of_prometheus(prometheus: str) -> None:
     def value(query: str, **expect: float) -> ProbeFailure | None:
-        return asked("prometheus", {"url": f"http://{prometheus}/", "query": query}, **expect)
+        return probe_failure("prometheus", {"url": f"http://{prometheus}/", "query": query}, **expect)
 
     wait_until(lambda: value("scalar(vector(2))", above=1, below=3) is None, 60, "Prometheus is ready")
     assert value("vector(2)", equals=2) is None
@@ -182,8 +184,8 @@ def test_values_of_prometheus(prometheus: str) -> None:
 
 
 def test_alerts(prometheus: str, alertmanager: str) -> None:
-    def alert(server: str, **which: Any) -> ProbeFailure | None:
-        return asked("alert", {"url": f"http://{server}", **which})
+    def alert(server: str, **selector: Any) -> ProbeFailure | None:
+        return probe_failure("alert", {"url": f"http://{server}", **selector})
 
     fires = AlertFiring("Fires", '{severity="page"}')
     for server in (prometheus, alertmanager):
@@ -195,37 +197,39 @@ def test_alerts(prometheus: str, alertmanager: str) -> None:
     assert failure == AlertRuleMissing(("Firse",))
 
 
-async def test_an_alert_is_not_over_because_its_prometheus_is(tmp_path: Path, alertmanager: str) -> None:
-    """An Alertmanager takes it for over when it has not heard of it for some time."""
+async def test_an_alert_is_not_resolved_just_because_its_prometheus_stopped(tmp_path: Path, alertmanager: str) -> None:
+    """Alertmanager considers an alert resolved when it has received no update for some time."""
     probe = ResolvedProbe("a", "alert", {"url": f"http://{alertmanager}", "names": ["Fires"]}, {}, timeout_seconds=30.0)
-    question = create_prober(probe, ProbePolicy())
+    prober = create_prober(probe, ProbePolicy())
 
-    async def changed(before: str) -> str:
+    async def next_outcome(before: str) -> str:
         async with asyncio.timeout(60):
-            while (outcome := (await run_probe_once("", probe, question)).outcome) == before:  # noqa: ASYNC110 - of a server
+            # This polls a server.
+            while (outcome := (await run_probe_once("", probe, prober)).outcome) == before:  # noqa: ASYNC110
                 await asyncio.sleep(0.2)
         return outcome
 
-    with telling(tmp_path, alertmanager):
-        assert await changed("ok") == "bad"
-    assert await changed("bad") == "unknown"
-    assert (await run_probe_once("", probe, question)).outcome == "unknown"
+    with alerting_prometheus(tmp_path, alertmanager):
+        assert await next_outcome("ok") == "bad"
+    assert await next_outcome("bad") == "unknown"
+    assert (await run_probe_once("", probe, prober)).outcome == "unknown"
 
 
 async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: str) -> None:
     probe = ResolvedProbe("a", "alert", {"url": f"http://{prometheus}", "names": ["Flaps"]}, {}, timeout_seconds=30.0)
-    question = create_prober(probe, ProbePolicy())
+    prober = create_prober(probe, ProbePolicy())
     flapping = AlertFlapping("Flaps", "", times_pending=3)
     async with asyncio.timeout(90):
-        while (await run_probe_once("", probe, question)).failure != flapping:  # noqa: ASYNC110 - of a server
+        # This polls a server.
+        while (await run_probe_once("", probe, prober)).failure != flapping:  # noqa: ASYNC110
             await asyncio.sleep(0.2)
 
 
-def test_what_is_no_monitoring_proves_nothing(nginx: str) -> None:
+def test_a_server_that_is_not_a_monitoring_system_proves_nothing(nginx: str) -> None:
     server = {"url": f"{nginx}/health", "verify": False}
-    failure = asked("prometheus", {**server, "query": "up"}, equals=1)
+    failure = probe_failure("prometheus", {**server, "query": "up"}, equals=1)
     assert failure == QueryRejected('{"status": "up", "orders": 3}')
-    failure = asked("alert", {"url": nginx, "verify": False, "names": ["a"]})
+    failure = probe_failure("alert", {"url": nginx, "verify": False, "names": ["a"]})
     assert isinstance(failure, InvalidMonitoringResponse)
     assert failure.status == 503
     assert "<html>" in failure.body

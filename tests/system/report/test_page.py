@@ -1,4 +1,4 @@
-"""The HTML report in a real browser: it shows verdict and charts, can be used with the keyboard, and fits a phone."""
+"""Tests that the HTML report shows its verdict and charts in a real browser, works by keyboard and fits a phone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates of real peers: renewed while the leader is killed, ended, stolen, replaced, seen from outside."""
+"""Tests of real peers' certificates: renewal, expiry, theft, CA rotation, and what external clients see."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from tests.support.secure_cluster import curl, write_trusted_cas
 
 
 def short_lived(cluster: Cluster, count: int, seconds: float) -> Cluster:
-    """A cluster whose certificates are valid for seconds instead of days."""
+    """Start a cluster whose certificates are valid for seconds instead of days."""
     cluster.config = {"certificate-seconds": seconds}
     return cluster.start(count)
 
 
 def certificate(peer: PeerProcess) -> x509.Certificate:
-    """The peer's present one."""
+    """Return the peer's current certificate."""
     return load_certificates((peer.data / "identity" / "peer.pem").read_bytes())[0]
 
 
@@ -44,7 +44,7 @@ def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -
     assert validity_of(certificate(leader)).not_after > time.time()
 
 
-def test_a_cluster_whose_certificates_all_ended_starts_again(cluster: Cluster) -> None:
+def test_a_cluster_whose_certificates_all_expired_starts_again(cluster: Cluster) -> None:
     short_lived(cluster, 3, 4)
     for peer in cluster.running():
         peer.kill()
@@ -59,16 +59,16 @@ def test_a_cluster_whose_certificates_all_ended_starts_again(cluster: Cluster) -
     cluster["node-1"].post("/api/v1/nodes/node-1/drain")
 
 
-def test_an_observer_whose_certificate_ended_comes_back_by_itself_with_its_key(cluster: Cluster) -> None:
+def test_an_observer_whose_certificate_expired_comes_back_by_itself_with_its_key(cluster: Cluster) -> None:
     founder = short_lived(cluster, 1, 6)["node-1"]
-    words = ("--observer",)
+    arguments = ("--observer",)
     observer = cluster.peers["node-2"] = PeerProcess("node-2", cluster.root)
-    observer.start(founder.api, words)
+    observer.start(founder.api, arguments)
     wait_until(observer.ready, 30, "the observer is ready")
     key = certificate(observer).public_key()
     observer.kill()
     wait_until(lambda: validity_of(certificate(observer)).not_after < time.time(), 15, "ended")
-    observer.start(extra=words)
+    observer.start(extra=arguments)
     wait_until(observer.ready, 60, "the observer is back")
     wait_until(lambda: validity_of(certificate(observer)).not_after > time.time(), 30, "it has a new certificate")
     assert certificate(observer).public_key() == key
@@ -79,15 +79,17 @@ def test_the_ca_is_replaced_while_the_cluster_works(cluster: Cluster) -> None:
     peer = cluster["node-2"]
     old = peer.get("/api/v1/authority")["authorities"][0]["fingerprint"]
     wait_until(
-        lambda: all(list((one.data / "identity").glob("authority-*.key")) for one in cluster.running()), 20, "keys"
+        lambda: all(list((member.data / "identity").glob("authority-*.key")) for member in cluster.running()),
+        20,
+        "keys",
     )
     new = peer.post("/api/v1/authority/rotate")["fingerprint"]
 
-    def done() -> bool:
-        found = [one.get("/api/v1/authority") for one in cluster.running()]
-        return all([each["fingerprint"] for each in one["authorities"]] == [new] for one in found)
+    def is_rotated() -> bool:
+        views = [member.get("/api/v1/authority") for member in cluster.running()]
+        return all([authority["fingerprint"] for authority in view["authorities"]] == [new] for view in views)
 
-    wait_until(done, 40, "the old CA is trusted no more")
+    wait_until(is_rotated, 40, "the old CA is trusted no more")
     assert old != new
     peer.post("/api/v1/nodes/node-1/drain")
     third = cluster["node-3"]
@@ -98,21 +100,22 @@ def test_the_ca_is_replaced_while_the_cluster_works(cluster: Cluster) -> None:
 
 def test_a_removed_peer_and_a_stolen_key_get_nowhere(cluster: Cluster) -> None:
     cluster.start(3)
-    victim, asked = cluster["node-3"], cluster["node-1"]
-    trusted = write_trusted_cas(asked, cluster.root / "ca.pem")
+    victim = cluster["node-3"]
+    survivor = cluster["node-1"]
+    trusted = write_trusted_cas(survivor, cluster.root / "ca.pem")
     victim.kill()
     stolen = cluster.root / "stolen.pem"
     shutil.copy(victim.data / "identity" / "peer.pem", stolen)
-    assert curl(asked, trusted, "--cert", str(stolen), path="/api/v1/status")[0] == 200
-    asked.delete("/api/v1/nodes/node-3", timeout=30)
-    for peer in (asked, cluster["node-2"]):
+    assert curl(survivor, trusted, "--cert", str(stolen), path="/api/v1/status")[0] == 200
+    survivor.delete("/api/v1/nodes/node-3", timeout=30)
+    for peer in (survivor, cluster["node-2"]):
         wait_until(
             lambda peer=peer: curl(peer, trusted, "--cert", str(stolen), path="/api/v1/status")[0] == 401, 5, "401"
         )
     victim.start()
     assert victim.wait_exit(40) == 5
     assert "removed" in victim.output()
-    assert {node["name"] for node in asked.get("/api/v1/nodes")["nodes"]} == {"node-1", "node-2"}
+    assert {node["name"] for node in survivor.get("/api/v1/nodes")["nodes"]} == {"node-1", "node-2"}
 
 
 def test_keys_that_others_may_read_are_refused_with_what_to_type(cluster: Cluster) -> None:
@@ -137,11 +140,11 @@ def test_curl_and_openssl_see_tls_13_only_and_the_right_chain(
     status, body = curl(peer, trusted)
     assert (status, json.loads(body)) == (200, {"live": True, "ready": True})
     for port in (peer.api, peer.raft):
-        words = ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", str(trusted)]
-        shown = subprocess.run(words, capture_output=True, text=True, input="", timeout=20).stdout
-        assert "TLSv1.3" in shown
-        assert "Verify return code: 0 (ok)" in shown
-        old = subprocess.run([*words, "-tls1_2"], capture_output=True, text=True, input="", timeout=20)
+        arguments = ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", str(trusted)]
+        output = subprocess.run(arguments, capture_output=True, text=True, input="", timeout=20).stdout
+        assert "TLSv1.3" in output
+        assert "Verify return code: 0 (ok)" in output
+        old = subprocess.run([*arguments, "-tls1_2"], capture_output=True, text=True, input="", timeout=20)
         assert "Cipher is (NONE)" in old.stdout
 
 

@@ -1,4 +1,4 @@
-"""What passes through a proxy is nobody's business: no header, query or body of a call is stored, logged or shown."""
+"""Tests that no header, query or body that passes through a proxy is stored, logged or shown."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tests.support.processes.http_traffic import Upstream
 SECRETS = {where: f"{where}-3e1f" for where in ("bearer", "cookie", "query", "body", "header")}
 
 
-def ask(port: int) -> int:
-    """A request with a secret wherever one can be; its status."""
+def send_secrets(port: int) -> int:
+    """Send a request with a secret in every possible place, and return its status."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     headers = {
         "Authorization": f"Bearer {SECRETS['bearer']}",
@@ -21,14 +21,14 @@ def ask(port: int) -> int:
         SECRETS["header"]: "1",
     }
     connection.request("GET", f"/charges?key={SECRETS['query']}", SECRETS["body"], headers)
-    answer = connection.getresponse()
-    answer.read()
+    response = connection.getresponse()
+    response.read()
     connection.close()
-    return answer.status
+    return response.status
 
 
-def told(peer: PeerProcess, task: str) -> Iterator[tuple[str, bytes]]:
-    """Everything that the peer has written, and what it says to callers."""
+def all_output(peer: PeerProcess, task: str) -> Iterator[tuple[str, bytes]]:
+    """Yield everything that the peer has written or shows to callers, as pairs of source and content."""
     for folder, _, names in os.walk(peer.data):
         for name in names:
             path = os.path.join(folder, name)
@@ -36,8 +36,8 @@ def told(peer: PeerProcess, task: str) -> Iterator[tuple[str, bytes]]:
                 with open(path, "rb") as file:
                     yield path, file.read()
     yield "log", peer.output().encode()
-    for words in (("report", task), ("task", "show", task, "-o", "json"), ("proxy", "list", "-o", "json")):
-        yield " ".join(words), peer.cli(*words).stdout.encode()
+    for arguments in (("report", task), ("task", "show", task, "-o", "json"), ("proxy", "list", "-o", "json")):
+        yield " ".join(arguments), peer.cli(*arguments).stdout.encode()
     api = "/api/v1"
     pages = (
         f"{api}/tasks/{task}",
@@ -59,11 +59,13 @@ def test_credentials_of_calls_stay_with_them(cluster: Cluster, upstream: Upstrea
         {"type": "http_modify", "parameters": {"proxy": "web", "setHeaders": {"X-By": "us"}}},
     ]
     task = cluster.submit(orchestration("parallel", [{"name": "some fail", "faults": faults, "durationSeconds": 5}]))
-    wait_until(lambda: ask(port) == 503, 30, "the fault is active")
+    wait_until(lambda: send_secrets(port) == 503, 30, "the fault is active")
     while peer.get(f"/api/v1/tasks/{task}")["status"] in ("pending", "running"):
-        ask(port)
+        send_secrets(port)
     cluster.wait_task(task, 60)
     wait_until(lambda: "/charges" in str(peer.get("/api/v1/analytics/metrics", 30)), 60, "the calls are recorded")
-    found = dict(told(peer, task))
-    leaks = [(where, name) for name, text in found.items() for where, one in SECRETS.items() if one.encode() in text]
+    outputs = dict(all_output(peer, task))
+    leaks = [
+        (where, name) for name, text in outputs.items() for where, secret in SECRETS.items() if secret.encode() in text
+    ]
     assert leaks == []

@@ -1,4 +1,4 @@
-"""How real peers come to trust each other: tokens, fingerprints, and who stands in between."""
+"""Tests of how real peers establish trust: join tokens, fingerprints and a man in the middle."""
 
 from __future__ import annotations
 
@@ -37,19 +37,19 @@ def founder(cluster: Cluster) -> PeerProcess:
     return peer
 
 
-def reachable(peer: PeerProcess) -> tuple[str, ...]:
-    """Flags with which other machines reach it, too."""
+def public_flags(peer: PeerProcess) -> tuple[str, ...]:
+    """Return the flags that make a peer reachable from other machines."""
     listen = ("--listen", f"0.0.0.0:{peer.api}", "--raft-listen", f"0.0.0.0:{peer.raft}")
     return (*listen, "--advertise", socket.gethostname())
 
 
-def join(cluster: Cluster, name: str, port: int, token: str, *, far: bool = False) -> PeerProcess:
-    """Starts a peer that joins at this API port with a token, `far`: where other machines reach it."""
+def join(cluster: Cluster, name: str, port: int, token: str, *, public: bool = False) -> PeerProcess:
+    """Start a peer that joins at this API port with a token. With `public`, other machines can reach it."""
     peer = cluster.peers[name] = PeerProcess(name, cluster.root)
     before = os.environ.get(JOIN_TOKEN_VARIABLE)
     os.environ[JOIN_TOKEN_VARIABLE] = token
     try:
-        return peer.start(join=port, extra=reachable(peer) if far else ())
+        return peer.start(join=port, extra=public_flags(peer) if public else ())
     finally:
         os.environ.pop(JOIN_TOKEN_VARIABLE)
         if before is not None:
@@ -58,41 +58,47 @@ def join(cluster: Cluster, name: str, port: int, token: str, *, far: bool = Fals
 
 def test_the_founder_prints_at_its_terminal_only_how_others_join(cluster: Cluster) -> None:
     peer = cluster.peers["node-1"] = PeerProcess("node-1", cluster.root)
-    terminal, inside = pty.openpty()
+    terminal, terminal_device = pty.openpty()
     with peer.log.open("ab") as log:
-        peer.process = subprocess.Popen(peer.command(extra=reachable(peer)), stdout=inside, stderr=log,
-                                        env={**os.environ, "RAFTCHAOS_TEST_PEER": str(peer.data)},
-                                        start_new_session=True)  # fmt: skip
-    os.close(inside)
-    said = b""
-    end = time.monotonic() + 30
-    while b"another token" not in said and time.monotonic() < end:
+        peer.process = subprocess.Popen(
+            peer.command(extra=public_flags(peer)),
+            stdout=terminal_device,
+            stderr=log,
+            env={**os.environ, "RAFTCHAOS_TEST_PEER": str(peer.data)},
+            start_new_session=True,
+        )
+    os.close(terminal_device)
+    output = b""
+    deadline = time.monotonic() + 30
+    while b"another token" not in output and time.monotonic() < deadline:
         if select.select([terminal], [], [], 0.2)[0]:
-            said += os.read(terminal, 4096)
-    found = re.search(rb"RAFTCHAOS_JOIN_TOKEN=(\S+) raftchaos peer --join (\S+)", said)
-    assert found is not None, said
-    token = found[1].decode()
+            output += os.read(terminal, 4096)
+    match = re.search(rb"RAFTCHAOS_JOIN_TOKEN=(\S+) raftchaos peer --join (\S+)", output)
+    assert match is not None, output
+    token = match[1].decode()
     assert parse_join_token(token).text == token
     assert JOIN_PREFIX + "." not in peer.output()
-    second = join(cluster, "node-2", peer.api, token, far=True)
+    second = join(cluster, "node-2", peer.api, token, public=True)
     wait_until(second.ready, 30, "the second peer is ready")
     assert token not in "".join(second.process.args if second.process else [])  # type: ignore[arg-type]
 
-    def hold_none() -> bool:
-        """Between its fork and its exec a child shows the environment that its parent was started with."""
+    def children_lack_token() -> bool:
+        """Poll, because between fork and exec a child shows the environment that its parent was started with."""
         try:
             environments = [child.environ() for child in second.children()]
-        except psutil.NoSuchProcess:  # it looks at its machine by tools that end at once
+        except psutil.NoSuchProcess:  # The peer inspects its machine with short-lived tools.
             return False
         return len(environments) == 2 and all(JOIN_TOKEN_VARIABLE not in environment for environment in environments)
 
-    wait_until(hold_none, 10, "proxy and reaper run without the token")
+    wait_until(children_lack_token, 10, "proxy and reaper run without the token")
     os.close(terminal)
 
 
 def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, founder: PeerProcess) -> None:
-    single, many = create_join_token(founder, single=True), create_join_token(founder)
-    revoked, ended = create_join_token(founder), create_join_token(founder, seconds=0.5)
+    single = create_join_token(founder, single=True)
+    many = create_join_token(founder)
+    revoked = create_join_token(founder)
+    expired = create_join_token(founder, seconds=0.5)
     founder.delete(f"/api/v1/tokens/{parse_join_token(revoked).id}")
     for name, token in (("node-2", single), ("node-3", many)):
         wait_until(join(cluster, name, founder.api, token).ready, 40, f"{name} is ready")
@@ -100,18 +106,18 @@ def test_a_token_is_used_by_one_or_by_many_until_it_ends(cluster: Cluster, found
         join(cluster, "late-1", founder.api, single), "node-2 has used it", "raftchaos token create --join"
     )
     assert_join_refused(join(cluster, "late-2", founder.api, revoked), "revoked")
-    assert_join_refused(join(cluster, "late-3", founder.api, ended), "expired")
+    assert_join_refused(join(cluster, "late-3", founder.api, expired), "expired")
     nodes = {node["name"] for node in founder.get("/api/v1/nodes")["nodes"]}
     assert nodes == {"node-1", "node-2", "node-3"}
     tokens = founder.get("/api/v1/tokens")
     assert {token["usedBy"] for token in tokens["joinTokens"]} >= {"node-2", "node-3"}
-    for token in (single, many, revoked, ended):
+    for token in (single, many, revoked, expired):
         secret = token.split(".")[2]
         assert all(secret not in peer.output() for peer in cluster.peers.values())
         assert secret not in str(tokens)
 
 
-def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, founder: PeerProcess) -> None:
+def test_a_join_token_cannot_obtain_the_certificate_of_an_existing_peer(cluster: Cluster, founder: PeerProcess) -> None:
     single = create_join_token(founder, single=True)
     second = join(cluster, "node-2", founder.api, single)
     wait_until(second.ready, 40, "node-2 is ready")
@@ -131,7 +137,7 @@ def test_a_join_token_gets_nobody_the_certificate_of_a_peer(cluster: Cluster, fo
         assert (after["raftAddress"], after["apiAddress"]) == (before["raftAddress"], before["apiAddress"])
 
 
-def test_a_wrong_fingerprint_is_told_before_anything_is_said(cluster: Cluster, founder: PeerProcess) -> None:
+def test_a_wrong_fingerprint_is_detected_before_anything_is_sent(cluster: Cluster, founder: PeerProcess) -> None:
     good = parse_join_token(create_join_token(founder))
     wrong = new_join_token("0" * 64)
     assert_join_refused(join(cluster, "node-2", founder.api, wrong.text), "nothing was sent")
@@ -140,17 +146,19 @@ def test_a_wrong_fingerprint_is_told_before_anything_is_said(cluster: Cluster, f
 
 
 class Impostor:
-    """Between a joiner and its peer: shows a certificate of a CA of its own, or the true CA beside its own
-    certificate, and writes down what it is told."""
+    """A man in the middle between a joining peer and the cluster, which records what it receives.
 
-    def __init__(self, folder: Path, shown: bytes) -> None:
-        self.heard = b""
-        self.met = 0
-        mine = CertificateAuthority.create("c" * 32)
+    It presents a certificate of its own CA, optionally together with the true CA.
+    """
+
+    def __init__(self, folder: Path, extra_certificate: bytes) -> None:
+        self.received = b""
+        self.connections = 0
+        own_ca = CertificateAuthority.create("c" * 32)
         key = new_key()
         subject = Subject("c" * 32, PEER, ("node-1",), "d" * 32)
-        chain = mine.sign(create_csr(key, "node-1"), subject, hosts=[], now=time.time(), seconds=3600)
-        (folder / "impostor.pem").write_bytes(key_to_pem(key) + chain + shown)
+        chain = own_ca.sign(create_csr(key, "node-1"), subject, hosts=[], now=time.time(), seconds=3600)
+        (folder / "impostor.pem").write_bytes(key_to_pem(key) + chain + extra_certificate)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(folder / "impostor.pem")
         self._socket = socket.create_server(("127.0.0.1", free_port()))
@@ -164,11 +172,11 @@ class Impostor:
                 plain, _ = self._socket.accept()
             except OSError:
                 return
-            self.met += 1
+            self.connections += 1
             try:
                 with self._context.wrap_socket(plain, server_side=True) as secure:
                     secure.settimeout(3)
-                    self.heard += secure.recv(4096)
+                    self.received += secure.recv(4096)
             except OSError:
                 continue
 
@@ -179,20 +187,21 @@ class Impostor:
 
 @pytest.mark.parametrize("shows_the_true_ca", [False, True])
 def test_a_man_in_the_middle_hears_nothing(cluster: Cluster, founder: PeerProcess, shows_the_true_ca: bool) -> None:
-    true = founder.get("/api/v1/authority")["authorities"][0]["certificate"].encode()
-    between = Impostor(cluster.root, true if shows_the_true_ca else b"")
-    peer = join(cluster, "node-2", between.port, create_join_token(founder))
+    true_ca = founder.get("/api/v1/authority")["authorities"][0]["certificate"].encode()
+    impostor = Impostor(cluster.root, true_ca if shows_the_true_ca else b"")
+    peer = join(cluster, "node-2", impostor.port, create_join_token(founder))
     assert peer.wait_exit(40) in (3, 5), peer.output()
-    words = "CA that is not trusted" if shows_the_true_ca else "nothing was sent"
-    assert words in peer.output()
-    assert between.met
-    assert between.heard == b""
-    between.close()
+    message = "CA that is not trusted" if shows_the_true_ca else "nothing was sent"
+    assert message in peer.output()
+    assert impostor.connections
+    assert impostor.received == b""
+    impostor.close()
 
 
 def test_a_founder_without_its_data_finds_no_cluster_under_its_members(cluster: Cluster) -> None:
     cluster.start(2)
-    first, second = cluster["node-1"], cluster["node-2"]
+    first = cluster["node-1"]
+    second = cluster["node-2"]
     first.kill()
     first.data.rename(cluster.root / "lost")
     first.start()

@@ -1,4 +1,4 @@
-"""Nobody but its user reads or writes what a peer has on disk."""
+"""Tests that only a peer's own user can read or write its files."""
 
 from __future__ import annotations
 
@@ -16,20 +16,22 @@ from tests.support.processes.cluster_driver import Cluster, wait_until
 
 
 @pytest.fixture
-def generous() -> Iterator[None]:
-    """What is made from now on everybody may read and write, if nothing else is said."""
+def permissive_umask() -> Iterator[None]:
+    """Clear the umask, so that new files are open to all users by default."""
     before = os.umask(0)
     yield
     os.umask(before)
 
 
 def open_to_others(data: Path) -> dict[str, str]:
-    """The files, folders and sockets in a data directory that others may use, with their modes."""
-    found = {path: stat.S_IMODE(path.lstat().st_mode) for path in [data, *data.rglob("*")]}
-    return {str(path): f"{mode:04o}" for path, mode in found.items() if mode & 0o077}
+    """Return the files, folders and sockets in a data directory that other users can access, with their modes."""
+    modes = {path: stat.S_IMODE(path.lstat().st_mode) for path in [data, *data.rglob("*")]}
+    return {str(path): f"{mode:04o}" for path, mode in modes.items() if mode & 0o077}
 
 
-def test_nothing_in_the_data_directory_is_open_to_others_whatever_the_umask(generous: None, tmp_path: Path) -> None:
+def test_nothing_in_the_data_directory_is_open_to_others_whatever_the_umask(
+    permissive_umask: None, tmp_path: Path
+) -> None:
     cluster = Cluster(tmp_path)
     try:
         peer = cluster.start(1)["node-1"]
@@ -45,7 +47,7 @@ def test_nothing_in_the_data_directory_is_open_to_others_whatever_the_umask(gene
         wait_until(lambda: peer.status()["activeFaults"], 20, "the load is on")
         assert open_to_others(peer.data) == {}
         assert peer.stop() == 0
-        peer.start()  # files are replaced
+        peer.start()  # A restart replaces files.
         cluster.wait_ready()
         assert open_to_others(peer.data) == {}
     finally:

@@ -1,4 +1,4 @@
-"""Who is refused by real peers: wrong clocks, wrong names, wrong CAs, wrong ways to speak, pages of other sites."""
+"""Tests of what real peers refuse: wrong clocks, names, CAs and protocols, and requests from other sites."""
 
 from __future__ import annotations
 
@@ -34,21 +34,21 @@ YEAR = 365 * 86_400
 def clock(
     tmp_path: Path, require: Callable[[bool, str], None], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[int], None]:
-    """Sets the wall clock of the peers that are started from now on off by so many seconds."""
+    """Return a function that offsets the wall clock of peers that start afterwards, in seconds."""
     require(shutil.which("cc") is not None, "a C compiler")
     library = build_wall_clock(tmp_path)
 
-    def set_off(seconds: int) -> None:
+    def set_offset(seconds: int) -> None:
         offset = tmp_path / f"offset{seconds}"
         offset.write_bytes(struct.pack("<q", seconds))
         monkeypatch.setenv("LD_PRELOAD", str(library))
         monkeypatch.setenv("WALL_CLOCK_OFFSET", str(offset))
 
-    return set_off
+    return set_offset
 
 
 @pytest.mark.parametrize("off", [-3 * YEAR, 3 * YEAR])
-def test_a_cluster_that_was_founded_by_a_wrong_clock_goes_on_once_it_is_right(
+def test_a_cluster_founded_with_a_wrong_clock_keeps_working_once_it_is_corrected(
     cluster: Cluster, clock: Callable[[int], None], monkeypatch: pytest.MonkeyPatch, off: int
 ) -> None:
     clock(off)
@@ -95,21 +95,21 @@ def test_a_clock_that_leaps_for_some_seconds_ends_no_task_and_no_token(
     task = cluster.submit(orchestration("parallel", [step, {**step, "name": "again"}], {"names": ["node-1"]}), peer)
     wait_until(lambda: peer.status()["activeFaults"], 20, "the load is on")
     for seconds in (40 * 86_400, -40 * 86_400, 0):
-        with offset.open("r+b") as file:  # the peer has it mapped
+        with offset.open("r+b") as file:  # The peer has this file mapped.
             file.write(struct.pack("<q", seconds))
         peer.post("/api/v1/tokens", {"name": f"t{abs(seconds)}{seconds < 0}".lower(), "role": "viewer"})
-        time.sleep(1.0)  # the leader plans ten times meanwhile
+        time.sleep(1.0)  # The leader plans ten times meanwhile.
     assert cluster.wait_task(task, 30)["status"] == "completed"
     assert "ci" in [token["name"] for token in peer.get("/api/v1/tokens")["tokens"] if not token["ended"]]
 
 
-def raft_hello(to: PeerProcess, context: ssl.SSLContext, me: PeerIdentity) -> Any:
-    """What the Raft port of a peer answers to somebody who says that it is `me`; None if it just closes."""
+def raft_hello(peer: PeerProcess, context: ssl.SSLContext, identity: PeerIdentity) -> Any:
+    """Return the reply of a peer's Raft port to a client that claims `identity`, or None if it just closes."""
     with (
-        socket.create_connection(("127.0.0.1", to.raft), timeout=10) as raw,
+        socket.create_connection(("127.0.0.1", peer.raft), timeout=10) as raw,
         context.wrap_socket(raw) as secure,
     ):
-        secure.sendall(handshake.encode(Hello(me, to=to.name)))
+        secure.sendall(handshake.encode(Hello(identity, to=peer.name)))
         try:
             stream = secure.makefile("rb")
             head = stream.read(LENGTH_PREFIX.size)
@@ -119,7 +119,7 @@ def raft_hello(to: PeerProcess, context: ssl.SSLContext, me: PeerIdentity) -> An
 
 
 def raft_context(trusted: Path, chain: Path) -> ssl.SSLContext:
-    """That of a peer with this certificate."""
+    """Return the TLS context of a peer with this certificate."""
     context = ssl.create_default_context(cafile=str(trusted))
     context.check_hostname = False
     context.load_cert_chain(chain)
@@ -131,17 +131,17 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     first, second, third = (cluster[f"node-{number}"] for number in (1, 2, 3))
     trusted = write_trusted_cas(first, cluster.root / "ca.pem")
     context = raft_context(trusted, second.data / "identity" / "peer.pem")
-    theirs = read_record(third.data / "identity.msgpack", DATA_DIRECTORY, dict)
+    record = read_record(third.data / "identity.msgpack", DATA_DIRECTORY, dict)
     lies = {
         "its name": ("node-3", read_record(second.data / "identity.msgpack", DATA_DIRECTORY, dict)["directory"]),
-        "its name and its data directory": ("node-3", theirs["directory"]),
-        "a data directory that is not its own": ("node-2", theirs["directory"]),
+        "its name and its data directory": ("node-3", record["directory"]),
+        "a data directory that is not its own": ("node-2", record["directory"]),
     }
     for lie, (name, directory) in lies.items():
-        me = PeerIdentity(theirs["cluster"], name, directory, 99, f"127.0.0.1:{second.raft}")
-        answer = raft_hello(first, context, me)
-        assert answer["type"] == "refused", (lie, answer)
-        assert "certificate" in answer["reason"], (lie, answer)
+        identity = PeerIdentity(record["cluster"], name, directory, 99, f"127.0.0.1:{second.raft}")
+        reply = raft_hello(first, context, identity)
+        assert reply["type"] == "refused", (lie, reply)
+        assert "certificate" in reply["reason"], (lie, reply)
     honest = third.status()
     assert honest["leader"], "nobody was thrown out for it"
     first.post("/api/v1/nodes/node-1/undrain")
@@ -155,40 +155,41 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
     other.start()
     wait_until(other.ready, 20, "the other cluster stands")
     foreign = other.data / "identity" / "peer.pem"
-    status, said = curl(peer, trusted, "--cert", str(foreign), path="/api/v1/status")
-    assert status in (0, 401), said
-    assert "node-1" not in said
-    theirs = read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, dict)
-    me = PeerIdentity(theirs["cluster"], "node-9", theirs["directory"], 99, "127.0.0.1:1")
-    assert raft_hello(peer, raft_context(trusted, foreign), me) is None
+    status, body = curl(peer, trusted, "--cert", str(foreign), path="/api/v1/status")
+    assert status in (0, 401), body
+    assert "node-1" not in body
+    record = read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, dict)
+    identity = PeerIdentity(record["cluster"], "node-9", record["directory"], 99, "127.0.0.1:1")
+    assert raft_hello(peer, raft_context(trusted, foreign), identity) is None
     wait_until(lambda: "CA that is not trusted here" in peer.output(), 10, "the peer tells why")
     assert peer.ready()
 
 
-def test_an_ended_token_opens_nothing(cluster: Cluster) -> None:
+def test_an_expired_token_is_refused(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
-    made = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer", "seconds": 5})
-    header = f"Authorization: Bearer {made['token'].partition('@')[0]}"
+    created = peer.post("/api/v1/tokens", {"name": "ci", "role": "viewer", "seconds": 5})
+    header = f"Authorization: Bearer {created['token'].partition('@')[0]}"
     assert curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 200
     wait_until(lambda: curl(peer, trusted, "-H", header, path="/api/v1/status")[0] == 401, 15, "the token has ended")
 
 
-def test_an_ended_certificate_of_a_caller_opens_nothing(
+def test_an_expired_certificate_of_a_caller_is_refused(
     cluster: Cluster, clock: Callable[[int], None], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Unlike one of a peer, which the registry judges: a caller's ends with the time that he was given."""
+    """A caller's certificate expires on its date, unlike a peer's, which is checked against the registry."""
     clock(0)
     peer = cluster.start(1)["node-1"]
-    monkeypatch.undo()  # only the peer's clock is set below
-    trusted, ci = write_trusted_cas(peer, cluster.root / "ca.pem"), tmp_path / "ci.pem"
-    here = f"127.0.0.1:{peer.api}"
-    run_cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--for", "1d", "--peer", here)
+    monkeypatch.undo()  # Only the peer's clock is changed below.
+    trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
+    ci = tmp_path / "ci.pem"
+    address = f"127.0.0.1:{peer.api}"
+    run_cli(tmp_path, "token", "create", "ci", "--certificate", str(ci), "--for", "1d", "--peer", address)
     assert curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")[0] == 200
-    with (tmp_path / "offset0").open("r+b") as file:  # the peer has it mapped
+    with (tmp_path / "offset0").open("r+b") as file:  # The peer has this file mapped.
         file.write(struct.pack("<q", 86_400 + 60))
-    status, said = curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")
-    assert status == 401, said
+    status, body = curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")
+    assert status == 401, body
     with (tmp_path / "offset0").open("r+b") as file:
         file.write(struct.pack("<q", 0))
     assert curl(peer, trusted, "--cert", str(ci), path="/api/v1/status")[0] == 200, "it was the date alone"
@@ -212,20 +213,21 @@ def test_pages_of_other_sites_are_refused_even_with_a_good_token(
     header = ("-H", f"Authorization: Bearer {token}")
     path_of_socket = str(find_socket(f"127.0.0.1:{peer.api}"))
     local = ["curl", "-sS", "-m", "10", "-o", "/dev/null", "-w", "%{http_code}", "--unix-socket", path_of_socket]
-    for words in OTHER_SITES:
-        path = "/api/v1/halt" if "POST" in words else "/api/v1/status"
-        status, body = curl(peer, trusted, *header, *words, path=path)
-        assert status == 403, (words, body)
+    for arguments in OTHER_SITES:
+        path = "/api/v1/halt" if "POST" in arguments else "/api/v1/status"
+        status, body = curl(peer, trusted, *header, *arguments, path=path)
+        assert status == 403, (arguments, body)
         assert token not in body
         url = f"http://127.0.0.1:{peer.api}{path}"
-        done = subprocess.run([*local, *words, url], capture_output=True, text=True, timeout=20)
-        assert done.stdout == "403", ("the socket of the local user asks the same", words)
+        process = subprocess.run([*local, *arguments, url], capture_output=True, text=True, timeout=20)
+        assert process.stdout == "403", ("the socket of the local user asks the same", arguments)
         assert not peer.status()["halted"]
 
 
 def test_a_member_that_is_started_insecurely_finds_no_secure_one_and_the_other_way_round(cluster: Cluster) -> None:
     cluster.start(2)
-    first, second = cluster["node-1"], cluster["node-2"]
+    first = cluster["node-1"]
+    second = cluster["node-2"]
     assert second.stop() == 0
     second.start(extra=("--insecure",))
     wait_until(lambda: "it does not speak TLS" in first.output(), 20, "the secure one says what the other one lacks")
@@ -249,11 +251,11 @@ def test_the_socket_that_a_killed_peer_has_left_is_replaced(cluster: Cluster) ->
     assert not os.path.lexists(path)
 
 
-class Unlucky(PeerProcess):
-    """A peer to whose only folder for its socket others have access."""
+class PeerWithUnsafeSocketFolder(PeerProcess):
+    """A peer whose only candidate folder for its socket is accessible to other users."""
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
-        words = super().command(join, extra)
+        arguments = super().command(join, extra)
         folder = self.root / "taken"
         folder.mkdir(exist_ok=True)
         folder.chmod(0o777)
@@ -261,16 +263,17 @@ class Unlucky(PeerProcess):
             "import pathlib; from raftchaos.identity import unix_socket; from raftchaos.cli.main import main; "
             f"unix_socket._candidate_directories = lambda: [pathlib.Path({str(folder)!r})]; main()"
         )
-        return [words[0], "-c", program, *words[3:]]
+        return [arguments[0], "-c", program, *arguments[3:]]
 
 
 def test_another_user_who_takes_the_name_of_the_sockets_folder_keeps_no_peer_from_starting(cluster: Cluster) -> None:
-    peer = cluster.peers["node-1"] = Unlucky("node-1", cluster.root)
+    peer = cluster.peers["node-1"] = PeerWithUnsafeSocketFolder("node-1", cluster.root)
     peer.start()
     wait_until(lambda: "cannot create the local Unix socket" in peer.output(), 20, "it says so")
     assert "with mode 700" in peer.output()
     trust = ssl.create_default_context()
-    trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE
+    trust.check_hostname = False
+    trust.verify_mode = ssl.CERT_NONE
 
     def ready() -> bool:
         connection = http.client.HTTPSConnection("127.0.0.1", peer.api, timeout=5, context=trust)

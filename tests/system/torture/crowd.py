@@ -1,7 +1,7 @@
-"""Many small faults at once, as a user puts them on: by tasks.
+"""A crowd: many small faults that are active at once, injected through ordinary tasks.
 
-None of them is in the way of the others: addresses that nobody uses are cut off, a proxy adds a few milliseconds, and
-processes stand still that do nothing.
+The faults disturb nothing else. They cut off unused addresses, add a few milliseconds at spare proxies, and pause idle
+processes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.system.torture.machines import Machine
 
 
 def crowd(machine: Machine, name: str, count: int, seconds: float) -> Iterator[dict[str, Any]]:
-    """The tasks that put so many faults, at most 100, on one node for so long. Their ids begin with the name."""
+    """Yield the tasks that inject `count` faults, at most 100, on one node. Their IDs begin with `name`."""
     for first in range(0, count, limits.MAX_SCENARIO_FAULTS):
         faults = [_fault(machine, number) for number in range(first, min(count, first + limits.MAX_SCENARIO_FAULTS))]
         step = {"name": "crowd", "scenario": "crowd", "durationSeconds": seconds}
@@ -31,8 +31,8 @@ def crowd(machine: Machine, name: str, count: int, seconds: float) -> Iterator[d
 
 def _fault(machine: Machine, number: int) -> dict[str, Any]:
     if number % 8 == 7:
-        words = " ".join(map(str, machine.victims[number // 8].args))  # type: ignore[arg-type]
-        return {"type": "process_pause", "parameters": {"commandLine": words}}
+        command_line = " ".join(map(str, machine.victims[number // 8].args))  # type: ignore[arg-type]
+        return {"type": "process_pause", "parameters": {"commandLine": command_line}}
     if number % 4 == 1:
         return {"type": "latency", "parameters": {"proxy": f"spare-{number // 4}", "latencyMs": 5}}
     return {"type": "partition", "parameters": {"hosts": f"10.9.0.{number + 1}"}}

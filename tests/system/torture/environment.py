@@ -14,7 +14,7 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.identity.tls import client_context
-from tests.system.torture.asking import Answer, Login, ask
+from tests.system.torture.api_client import Answer, Login, ask
 from tests.system.torture.history import ABSENT, FINAL, OK, History, now
 from tests.system.torture.machines import PROXIES, Machine, build_wall_clock
 from tests.system.torture.network import Network, inside
@@ -24,11 +24,11 @@ PEERS = 5
 START_SECONDS = 60.0
 HEAL_SECONDS = 60.0
 END_SECONDS = 150.0
-"""Longer than the deadline of a task."""
-LOOK = 0.25
-PROMPT = 0.5  # seconds that a request through a clean proxy may take
-LOG_SHOWN = 3_000
-PARTS = {
+"""This is longer than the deadline of a task."""
+POLL_INTERVAL_SECONDS = 0.25
+MAX_CLEAN_REQUEST_SECONDS = 0.5  # The longest time that a request through a clean proxy may take.
+LOG_TAIL_CHARACTERS = 3_000
+PROCESS_KINDS = {
     "proxy": "raftchaos.proxy",
     "reaper": "raftchaos.faults.reaper.main",
     "analyst": "raftchaos.analytics.analyst",
@@ -36,9 +36,11 @@ PARTS = {
     "reading": "raftchaos.peer.validator_process",
     "main": "cli.main peer",
 }
-"""The processes of a peer, by what their command lines say."""
-ALWAYS = {"main", "proxy", "reaper"}  # the others come with traffic, a steady state and a document
-MOST = Counter([*PARTS, "reading", "reading"])  # one of these forks, two wait for the next document
+"""The processes of a peer, each with a fragment of its command line."""
+REQUIRED_PROCESSES = {"main", "proxy", "reaper"}  # The others start only with traffic, a steady state or a document.
+MAX_PROCESSES = Counter(
+    [*PROCESS_KINDS, "reading", "reading"]
+)  # One validator forks, and two wait for the next document.
 
 
 class TortureEnvironment:
@@ -48,8 +50,8 @@ class TortureEnvironment:
         self.root = Path(tempfile.mkdtemp(prefix="raftchaos-torture-"))
         self.machines: list[Machine] = []
         self.history = History()
-        self.kept = False
-        """Whether the files stay for somebody to look at."""
+        self.keep_files = False
+        """Whether the files are kept for inspection."""
         self._closing = contextlib.ExitStack()
 
     def __enter__(self) -> TortureEnvironment:
@@ -70,7 +72,7 @@ class TortureEnvironment:
 
     def __exit__(self, *_: object) -> None:
         self._closing.close()
-        if not self.kept:
+        if not self.keep_files:
             shutil.rmtree(self.root)
 
     def _start(self) -> None:
@@ -84,37 +86,38 @@ class TortureEnvironment:
         self.wait(self.all_ready, START_SECONDS, "all peers are ready and active")
 
     def _log_in(self, first: Machine) -> str:
-        """Get tokens, as a user on the first machine does. One ends sooner than a clock is wrong at times."""
+        """Create tokens as a user of the first machine would. One expires within the error of a stepped clock."""
         try:
             authority = first.command("ca", "show", "--pem")
             if "BEGIN" not in authority:
                 return "there is no CA yet"
-            words = ("token", "create", "--role", "admin")
-            said = [first.command(*words, "torture"), first.command(*words, "short", "--for", "12h")]
+            arguments = ("token", "create", "--role", "admin")
+            outputs = [first.command(*arguments, "torture"), first.command(*arguments, "short", "--for", "12h")]
         except (AssertionError, subprocess.TimeoutExpired) as error:
             return str(error)
         context = client_context(authority.encode())
-        login, self._short = (Login(text.split()[0].partition("@")[0], context) for text in said)
+        login, self._short_lived_login = (Login(text.split()[0].partition("@")[0], context) for text in outputs)
         for machine in self.machines:
             machine.login = login
         return ""
 
-    # ---- asking from outside, past every partition
+    # ---- requests that bypass all partitions
 
     def ask(self, machine: Machine, method: str, path: str, body: Any = None) -> Answer:
-        """A request to the machine's peer from its own namespace."""
+        """Send a request to the machine's peer from its own namespace."""
         with inside(machine.namespace):
             return machine.ask(method, path, body, timeout=5)
 
-    def wait(self, condition: Callable[[], str], seconds: float, what: str) -> None:
-        """Until the condition has nothing to complain about. Fails with its last complaint."""
-        until, complaint = now() + seconds, "it was never looked at"
-        while now() < until:
+    def wait(self, condition: Callable[[], str], seconds: float, description: str) -> None:
+        """Wait until the condition returns no complaint. On a timeout, fail with its last complaint."""
+        deadline = now() + seconds
+        complaint = "it was never looked at"
+        while now() < deadline:
             complaint = condition()
             if not complaint:
                 return
-            time.sleep(LOOK)
-        raise AssertionError(f"waited {seconds:g} s until {what}: {complaint}\n{self.logs()}")
+            time.sleep(POLL_INTERVAL_SECONDS)
+        raise AssertionError(f"waited {seconds:g} s until {description}: {complaint}\n{self.logs()}")
 
     def _ready(self, machine: Machine) -> str:
         if not machine.running:
@@ -127,20 +130,20 @@ class TortureEnvironment:
         return f"{machine.name} is not connected to {sorted(missing)}" if missing else ""
 
     def all_ready(self) -> str:
-        """What is missing to all peers being ready and all nodes being active."""
+        """Return a complaint, or "" if all peers are ready and all nodes are active."""
         for machine in self.machines:
             complaint = self._ready(machine)
             if complaint:
                 return complaint
         answer = self.ask(self.machines[0], "GET", "/nodes?consistency=strong")
         nodes = {node["name"]: node["status"] for node in answer.body.get("nodes", [])}
-        lacking = [m.name for m in self.machines if nodes.get(m.name) != "active"]
+        lacking = [machine.name for machine in self.machines if nodes.get(machine.name) != "active"]
         return f"{lacking} are not active: {nodes}" if lacking else ""
 
-    # ---- the end
+    # ---- the end of the test
 
     def heal(self) -> None:
-        """Wait until everybody is back, lift every halt."""
+        """Wait until all peers are back, and lift every halt."""
         self.wait(self.all_ready, HEAL_SECONDS, "all peers are ready and active after the healing")
         self.wait(self._resumed, HEAL_SECONDS, "no peer is halted")
 
@@ -154,11 +157,11 @@ class TortureEnvironment:
         return f"halted: {halted}" if halted else ""
 
     def tasks(self) -> set[str]:
-        """All tasks that anybody has tried to submit."""
-        return {one.task for one in self.history.operations}
+        """Return the IDs of all tasks whose submission was attempted."""
+        return {operation.task for operation in self.history.operations}
 
     def settle(self) -> dict[str, str]:
-        """Wait until every task has ended and every node is clean; the status of each task."""
+        """Wait until every task has ended and every node is clean, and return the status of each task."""
         final: dict[str, str] = {}
 
         def open_tasks() -> str:
@@ -171,16 +174,18 @@ class TortureEnvironment:
             return ""
 
         self.wait(open_tasks, END_SECONDS, "every task has ended (G4)")
-        self.wait(self._unclean, 15, "nothing is left on any node")
-        self.wait(self._unknown, 15, "every peer knows a token that ended by a clock which was wrong for a while")
-        self.wait(self._unequal, 15, "all peers show the same state at the same index (G8)")
+        self.wait(self._leftovers, 15, "nothing is left on any node")
+        self.wait(
+            self._token_problems, 15, "every peer knows a token that ended by a clock which was wrong for a while"
+        )
+        self.wait(self._index_mismatch, 15, "all peers show the same state at the same index (G8)")
         return final
 
-    def _unknown(self) -> str:
+    def _token_problems(self) -> str:
         answers = {}
         for machine in self.machines:
             with inside(machine.namespace):
-                answers[machine.name] = ask(self._short, machine.address, "GET", "/tokens")
+                answers[machine.name] = ask(self._short_lived_login, machine.address, "GET", "/tokens")
         return "; ".join(f"{name}: {answer.problem}" for name, answer in answers.items() if answer.outcome != OK)
 
     def _status_of(self, task: str) -> str:
@@ -189,64 +194,72 @@ class TortureEnvironment:
             self.history.lived[task] = (answer.body["endedMs"] - answer.body["submittedMs"]) / 1000
         return ABSENT if answer.code == "not-found" else str(answer.body.get("status", ""))
 
-    def _unclean(self) -> str:
-        found: list[str] = []
+    def _leftovers(self) -> str:
+        problems: list[str] = []
         for machine in self.machines:
             status = self.ask(machine, "GET", "/status").body
-            found += [f"{machine.name} has {status['activeFaults']}"] if status.get("activeFaults") else []
-            found += [f"{machine.name}: {line}" for line in self.network.left_behind(machine.number)]
+            problems += [f"{machine.name} has {status['activeFaults']}"] if status.get("activeFaults") else []
+            problems += [f"{machine.name}: {line}" for line in self.network.left_behind(machine.number)]
             kinds = sorted(kind_of(process.cmdline()) for process in machine.processes())
-            if not (set(kinds) >= ALWAYS and Counter(kinds) <= MOST):
-                found.append(f"{machine.name} runs {kinds}")
+            if not (set(kinds) >= REQUIRED_PROCESSES and Counter(kinds) <= MAX_PROCESSES):
+                problems.append(f"{machine.name} runs {kinds}")
             if machine.paused():
-                found.append(f"{machine.name}: the processes {machine.paused()} stand still")
+                problems.append(f"{machine.name}: the processes {machine.paused()} stand still")
             for proxy in PROXIES:
                 with inside(machine.namespace):
-                    seen = sample(machine.name, proxy)
-                if seen.result != "ok" or seen.end - seen.start > PROMPT:
-                    found.append(f"{proxy} of {machine.name}: {seen.result} after {seen.end - seen.start:.2f} s")
-        return "; ".join(found)
+                    proxy_sample = sample(machine.name, proxy)
+                if proxy_sample.result != "ok" or proxy_sample.end - proxy_sample.start > MAX_CLEAN_REQUEST_SECONDS:
+                    problems.append(
+                        f"{proxy} of {machine.name}: {proxy_sample.result} "
+                        f"after {proxy_sample.end - proxy_sample.start:.2f} s"
+                    )
+        return "; ".join(problems)
 
-    def _unequal(self) -> str:
-        looks = []
+    def _index_mismatch(self) -> str:
+        sightings = []
         for machine in self.machines:
             answer = self.ask(machine, "GET", "/status")
             if answer.status != 200:
                 return answer.problem
-            looks.append(sighting(machine.name, answer.body))
-        self.history.sightings += looks
-        return "" if len({look.index for look in looks}) == 1 else f"indexes {[look.index for look in looks]}"
+            sightings.append(sighting(machine.name, answer.body))
+        self.history.sightings += sightings
+        return (
+            ""
+            if len({peer_sighting.index for peer_sighting in sightings}) == 1
+            else f"indexes {[peer_sighting.index for peer_sighting in sightings]}"
+        )
 
     def stop(self) -> list[str]:
-        """End every peer as a user does; what is left then."""
-        found = []
+        """Stop every peer as a user would, and return the problems and leftovers."""
+        problems = []
         for machine in self.machines:
-            began, code = now(), machine.stop()
+            start = now()
+            code = machine.stop()
             if code:
-                found.append(f"{machine.name} ended with the exit code {code} after {now() - began:.1f} s")
+                problems.append(f"{machine.name} ended with the exit code {code} after {now() - start:.1f} s")
         for machine in self.machines:
-            until = now() + limits.SHUTDOWN_TIMEOUT
-            while machine.processes() and now() < until:
-                time.sleep(LOOK)
-            found += [f"{machine.name} left {process.cmdline()}" for process in machine.processes()]
-            found += [f"{machine.name} left {line}" for line in self.network.left_behind(machine.number)]
-        return found
+            deadline = now() + limits.SHUTDOWN_TIMEOUT
+            while machine.processes() and now() < deadline:
+                time.sleep(POLL_INTERVAL_SECONDS)
+            problems += [f"{machine.name} left {process.cmdline()}" for process in machine.processes()]
+            problems += [f"{machine.name} left {line}" for line in self.network.left_behind(machine.number)]
+        return problems
 
     # ---- the logs of the peers
 
     def injections(self) -> dict[str, int]:
-        """How often each run was injected, over all nodes and their starts."""
-        found: dict[str, int] = {}
+        """Return how often each run was injected, over all nodes and restarts."""
+        counts: dict[str, int] = {}
         for machine in self.machines:
             for line in machine.output().splitlines():
                 _, injected, rest = line.partition(" injected run=")
                 if injected:
                     run = rest.split()[0]
-                    found[run] = found.get(run, 0) + 1
-        return found
+                    counts[run] = counts.get(run, 0) + 1
+        return counts
 
     def defects(self) -> list[str]:
-        """What no peer may ever say."""
+        """Return the log lines that no peer may ever write."""
         return [
             f"{machine.name} says: {line}"
             for machine in self.machines
@@ -255,16 +268,16 @@ class TortureEnvironment:
         ]
 
     def logs(self) -> str:
-        """The end of what each peer has said."""
+        """Return the end of each peer's log."""
         return "\n".join(
-            f"--- {machine.name}: {machine.log}\n{machine.output()[-LOG_SHOWN:]}" for machine in self.machines
+            f"--- {machine.name}: {machine.log}\n{machine.output()[-LOG_TAIL_CHARACTERS:]}" for machine in self.machines
         )
 
 
-def kind_of(words: list[str]) -> str:
-    """Which process of a peer this is."""
-    line = " ".join(words)
-    for kind, part in PARTS.items():
-        if part in line:
+def kind_of(arguments: list[str]) -> str:
+    """Return which of a peer's processes has this command line."""
+    line = " ".join(arguments)
+    for kind, fragment in PROCESS_KINDS.items():
+        if fragment in line:
             return kind
     return line

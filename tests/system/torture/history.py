@@ -1,4 +1,4 @@
-"""What was asked and answered, and what was seen from outside: plain data that the checkers read."""
+"""The history of a torture test: operations and outside observations, as plain data for the checkers."""
 
 from __future__ import annotations
 
@@ -9,69 +9,72 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-OK, FAIL, UNKNOWN = "ok", "fail", "unknown"
-"""How an operation ended: it happened, it certainly did not, nobody can tell."""
+OK = "ok"
+FAIL = "fail"
+UNKNOWN = "unknown"
+"""The outcomes of an operation: it happened, it certainly did not happen, or either is possible."""
 FINAL = ("completed", "failed", "aborted", "cancelled", "halted", "revertFailed")
 ABSENT = "absent"
 """The status of a task that does not exist."""
 DEADLINE = 90.0
-"""Seconds that a task may take."""
-RULES, PROCESSES = "rules", "processes"
-"""In the place of a proxy's name: a look at the kernel's rules, and one at the processes that are paused at times."""
+"""The seconds that a task may take."""
+RULES = "rules"
+PROCESSES = "processes"
+"""Pseudo proxy names for samples of the kernel's rules and of the processes that faults may pause."""
 
 
 def now() -> float:
-    """Seconds of the one clock that all times in a history are of."""
+    """Return the time in seconds on the clock that all times in a history use."""
     return time.monotonic()
 
 
 @dataclass(slots=True)
 class Operation:
-    """One request of one client."""
+    """A request of a client."""
 
     client: str
     peer: str
     kind: str
-    """`submit`, `cancel`, `read` (as the peer has it), `strong` (a read with consistency=strong)."""
+    """`submit`, `cancel`, `read` (from the peer's local state) or `strong` (a read with consistency=strong)."""
     task: str
     invoked: float
     completed: float = 0.0
     outcome: str = UNKNOWN
     index: int = 0
-    """The index that the answer shows; 0 if it shows none."""
+    """The log index that the response reflects, or 0 if it has none."""
     least: int = 0
-    """The index that the client had seen and asked for, of a `read`."""
+    """For a `read`, the highest index that the client had seen and therefore requested."""
     stale: bool = False
     status: str = ""
-    """Of the task, in the answer."""
+    """The task's status in the response."""
     problem: str = ""
 
 
 @dataclass(slots=True)
 class Sample:
-    """One request through a proxy."""
+    """A request through a proxy."""
 
     node: str
     proxy: str
     start: float
     end: float
     result: str
-    """`ok`, `fault TASK/STEP`, or what went wrong."""
+    """`ok`, `fault TASK/STEP`, or a description of the error."""
 
     @property
     def task(self) -> str:
-        """The task whose fault answered; empty if none did."""
+        """The task whose fault produced the response, or ""."""
         return self.fault.partition("/")[0]
 
     @property
     def fault(self) -> str:
-        """The same with the step."""
+        """The `TASK/STEP` whose fault produced the response, or ""."""
         return self.result.partition(" ")[2] if self.result.startswith("fault ") else ""
 
 
 @dataclass(slots=True)
 class Sighting:
-    """One look at the status of a peer."""
+    """An observation of a peer's status."""
 
     peer: str
     at: float
@@ -83,7 +86,7 @@ class Sighting:
 
 @dataclass(slots=True)
 class Span:
-    """A time in which a node was in some way; both ends are inside of it."""
+    """A period, including both ends, during which a node was in the state that `what` names."""
 
     node: str
     begin: float
@@ -93,41 +96,41 @@ class Span:
 
 @dataclass(slots=True)
 class HaltOrder:
-    """One halt, from the order to its lifting."""
+    """A halt, from its request until it is lifted."""
 
     id: str
     peer: str
     invoked: float
     answered: float = 0.0
     logged: bool = False
-    """The answer said that it is in the log."""
+    """Whether the response said that the halt is in the log."""
     resumed: float = 0.0
-    """When somebody first asked to lift it."""
+    """The time of the first request to lift the halt."""
 
 
 @dataclass(slots=True)
 class History:
-    """Everything of one test. Threads append to the lists."""
+    """Everything that one test records. Threads append to the lists."""
 
     operations: list[Operation] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
     halts: list[HaltOrder] = field(default_factory=list)
     cut: list[Span] = field(default_factory=list)
-    """When a node certainly had no quorum, or its main could do nothing."""
+    """The periods in which a node certainly had no quorum, or its main process could not act."""
     sequential: set[str] = field(default_factory=set)
     """The tasks whose mode is sequential."""
     durations: dict[str, float] = field(default_factory=dict)
-    """Seconds that each fault was to last, by `TASK/STEP`."""
+    """The planned duration of each fault in seconds, by `TASK/STEP`."""
     hangs: list[Span] = field(default_factory=list)
-    """When the disk of a node hung, and the network was whole."""
+    """The periods in which a node's disk hung while the network was intact."""
     lived: dict[str, float] = field(default_factory=dict)
-    """Seconds between the beginning and the end of each task by the time in the log."""
+    """The duration of each task in seconds, according to the log's time."""
     injections: dict[str, int] = field(default_factory=dict)
-    """How often each run was injected, over all nodes and their starts."""
+    """How often each run was injected, over all nodes and restarts."""
 
     def save(self, path: Path) -> None:
-        """Write it down, one line for each thing."""
+        """Write the history as JSON lines, one for each item."""
         with path.open("w") as file:
             for kind in dataclasses.fields(self):
                 for item in _items(getattr(self, kind.name)):

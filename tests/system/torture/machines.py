@@ -19,7 +19,7 @@ from raftchaos import limits
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_LOG
-from tests.system.torture.asking import API_PORT, Answer, Login, ask
+from tests.system.torture.api_client import API_PORT, Answer, Login, ask
 from tests.system.torture.network import Network, pids_in, run
 
 RAFT_PORT = 7481
@@ -28,48 +28,52 @@ PROXIES = {"queue": 8001, "web": 8002}
 UPSTREAM_PORT = 9000
 DISK_MEBIBYTES = 96
 MEBI = 2**20
-VICTIMS, SPARE_PROXIES = 13, 25
-"""Processes that do nothing and can be paused, and proxies that nobody uses: two runs never do the same to one."""
+VICTIMS = 13
+SPARE_PROXIES = 25
+"""The numbers of idle processes to pause and of unused proxies, so that two runs never share a target."""
 SPARE_PORT = 8100
 STARTED = "---- started\n"
 
 
 def build_wall_clock(folder: Path) -> Path:
-    """The library that sets the wall clock of a process off."""
+    """Compile the preload library that offsets the wall clock of a process."""
     library = folder / "wallclock.so"
     run("cc", "-shared", "-fPIC", "-O1", "-o", str(library), str(Path(__file__).with_name("wallclock.c")), "-ldl")
     return library
 
 
 def unmount(folder: Path) -> None:
-    """Let go of a disk, at the latest when nobody has it any more."""
+    """Unmount a disk, lazily if it stays busy."""
     for _ in range(50):
         if subprocess.run(["umount", str(folder)], capture_output=True).returncode == 0:
             return
-        time.sleep(0.1)  # the kernel lets go of a killed process's files a moment later
+        time.sleep(0.1)  # The kernel releases a killed process's files a moment later.
     subprocess.run(["umount", "--lazy", str(folder)], capture_output=True)
 
 
 class Machine:
-    """One of the machines; it is numbered from 1 and its peer is called `node-NUMBER`."""
+    """A simulated machine. Machines are numbered from 1, and their peers are named `node-NUMBER`."""
 
     login: Login
-    """How its peer is asked; there is none before the first peer stands."""
+    """The credentials for requests to the peer. They are set once the first peer runs."""
 
     def __init__(self, number: int, network: Network, root: Path, wall_clock: Path) -> None:
-        self.number, self.network = number, network
-        self.name, self.address = f"node-{number}", network.address(number)
+        self.number = number
+        self.network = network
+        self.name = f"node-{number}"
+        self.address = network.address(number)
         self.namespace = network.namespace(number)
         self.log = root / f"{self.name}.log"
         self.process: subprocess.Popen[bytes] | None = None
         self._home = root / self.name
-        self._disk, self._memory = self._home / "disk", self._home / "memory"
+        self._disk = self._home / "disk"
+        self._memory = self._home / "memory"
         self._library = wall_clock
         self._offset = self._home / "offset"
         self._config = self._home / "config.yaml"
         self._disk.mkdir(parents=True)
         self.set_clock(0)
-        spare = {f"spare-{place}": SPARE_PORT + place for place in range(SPARE_PROXIES)}
+        spare = {f"spare-{index}": SPARE_PORT + index for index in range(SPARE_PROXIES)}
         proxies = [
             {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{UPSTREAM_PORT}"}
             for name, port in (PROXIES | spare).items()
@@ -81,13 +85,13 @@ class Machine:
         with image.open("wb") as file:
             file.truncate(DISK_MEBIBYTES * MEBI)
         run("mkfs.ext4", "-q", "-m", "0", str(image))
-        run("mount", "-o", "loop", str(image), str(self._disk))  # unlike tmpfs it can hang
+        run("mount", "-o", "loop", str(image), str(self._disk))  # Unlike tmpfs, ext4 can be frozen.
         self._frozen = False
-        self.victims = [self._victim(place) for place in range(VICTIMS)]
+        self.victims = [self._victim(index) for index in range(VICTIMS)]
 
-    def _victim(self, place: int) -> subprocess.Popen[bytes]:
-        """Its command line is like no other."""
-        return subprocess.Popen(["sleep", f"{100_000 + VICTIMS * self.number + place}.{os.getpid()}"])
+    def _victim(self, index: int) -> subprocess.Popen[bytes]:
+        """Start an idle process with a unique command line."""
+        return subprocess.Popen(["sleep", f"{100_000 + VICTIMS * self.number + index}.{os.getpid()}"])
 
     @property
     def data(self) -> Path:
@@ -97,44 +101,58 @@ class Machine:
     # ---- its peer
 
     def start(self, join: str | None = None, token: str = "") -> None:
-        """Start the peer, the first time with the address of another one and a token to join. Its output is added to
-        `log`."""
-        words = [
-            "ip", "netns", "exec", self.namespace,
-            sys.executable, "-m", "raftchaos.cli.main", "peer", "--name", self.name,
-            "--listen", f"{self.address}:{API_PORT}", "--raft-listen", f"{self.address}:{RAFT_PORT}",
-            "--data-dir", str(self.data), "--config", str(self._config),
-            "--log-level", "debug",  # tells each injection, and they are counted
-        ]  # fmt: skip
+        """Start the peer and append its output to `log`. The first start needs an address to join and a token."""
+        arguments = [
+            "ip",
+            "netns",
+            "exec",
+            self.namespace,
+            sys.executable,
+            "-m",
+            "raftchaos.cli.main",
+            "peer",
+            "--name",
+            self.name,
+            "--listen",
+            f"{self.address}:{API_PORT}",
+            "--raft-listen",
+            f"{self.address}:{RAFT_PORT}",
+            "--data-dir",
+            str(self.data),
+            "--config",
+            str(self._config),
+            "--log-level",
+            "debug",  # This level logs each injection, which the test counts.
+        ]
         if join is not None:
-            words += ["--join", f"{join}:{API_PORT}"]
-        more = {"LD_PRELOAD": str(self._library), "WALL_CLOCK_OFFSET": str(self._offset)}
+            arguments += ["--join", f"{join}:{API_PORT}"]
+        environment = {"LD_PRELOAD": str(self._library), "WALL_CLOCK_OFFSET": str(self._offset)}
         if token:
-            more[JOIN_TOKEN_VARIABLE] = token
+            environment[JOIN_TOKEN_VARIABLE] = token
         with self.log.open("ab") as log:
             log.write(STARTED.encode())
             log.flush()
             self.process = subprocess.Popen(
-                words,
+                arguments,
                 stdout=log,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
                 start_new_session=True,
-                env={**os.environ, **more},
+                env={**os.environ, **environment},
             )
 
     def ask(self, method: str, path: str, body: object = None, *, timeout: float = 4.0) -> Answer:
-        """A request to its peer, from where the calling thread is."""
+        """Send a request to the peer from the calling thread's namespace."""
         return ask(self.login, self.address, method, path, body, timeout=timeout)
 
-    def command(self, *words: str) -> str:
-        """What a command of raftchaos says on this machine."""
-        line = [sys.executable, "-m", "raftchaos.cli.main", *words, "--peer", f"{self.address}:{API_PORT}"]
+    def command(self, *arguments: str) -> str:
+        """Run a raftchaos command on this machine and return its output."""
+        line = [sys.executable, "-m", "raftchaos.cli.main", *arguments, "--peer", f"{self.address}:{API_PORT}"]
         return run("ip", "netns", "exec", self.namespace, *line)
 
     @property
     def running(self) -> bool:
-        """Whether the main process of its peer is there, frozen or not."""
+        """Whether the peer's main process exists, frozen or not."""
         return self.process is not None and self.process.poll() is None
 
     @property
@@ -144,27 +162,27 @@ class Machine:
 
     @property
     def failing(self) -> bool:
-        """Whether its peer has said that it cannot go on: then it reverts its faults and ends, in its own time."""
+        """Whether the peer has logged that it cannot continue. It then reverts its faults and exits eventually."""
         return "the replica stops" in self.output().rpartition(STARTED)[2]
 
     def processes(self) -> list[psutil.Process]:
-        """All processes of the machine that are no zombies."""
-        found = []
+        """Return all processes of the machine except zombies."""
+        alive = []
         for pid in pids_in(self.namespace):
             with contextlib.suppress(psutil.NoSuchProcess):
                 process = psutil.Process(pid)
                 if process.status() != psutil.STATUS_ZOMBIE:
-                    found.append(process)
-        return found
+                    alive.append(process)
+        return alive
 
     def kill(self) -> None:
-        """SIGKILL of main; proxy and reaper live."""
+        """Send SIGKILL to the main process. The data plane and the reaper keep running."""
         if self.process is not None:
             self.process.kill()
             self.process.wait(10)
 
     def kill_all(self) -> None:
-        """SIGKILL of everything, as when the machine loses its power, but for the disk."""
+        """Send SIGKILL to every process, like a power cut that spares the disk."""
         self.kill()
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):
@@ -172,24 +190,24 @@ class Machine:
                 process.wait(5)
 
     def stop(self) -> int:
-        """A graceful end of the peer, which the kernel bounds; its exit code."""
+        """Stop the peer gracefully, which the kernel limits in time, and return its exit code."""
         assert self.process is not None
         self.process.terminate()
         return self.process.wait(limits.SHUTDOWN_TIMEOUT + 5)
 
     def freeze(self) -> None:
-        """SIGSTOP of main."""
+        """Send SIGSTOP to the main process."""
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """SIGCONT of main and all others."""
+        """Send SIGCONT to every process."""
         self._signal(signal.SIGCONT)
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.resume()
 
     def freeze_all(self) -> None:
-        """SIGSTOP of every process."""
+        """Send SIGSTOP to every process."""
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.suspend()
@@ -202,31 +220,31 @@ class Machine:
     # ---- its disk and clock
 
     def fill_disk(self) -> None:
-        """Until not one byte more fits."""
+        """Fill the disk to the last byte."""
         with contextlib.suppress(OSError), (self._disk / "filling").open("wb", buffering=0) as file:
             while True:
                 file.write(bytes(65_536))
 
     def free_disk(self) -> None:
-        """Room again."""
+        """Free the space that `fill_disk` took."""
         (self._disk / "filling").unlink(missing_ok=True)
 
     def hang_disk(self) -> None:
-        """Who writes waits, as for a disk of the network whose server is gone."""
+        """Make writes block, as on a network disk whose server is gone."""
         run("fsfreeze", "-f", str(self._disk))
         self._frozen = True
 
     def thaw_disk(self) -> None:
-        """It goes on."""
+        """Let writes proceed again."""
         if self._frozen:
             run("fsfreeze", "-u", str(self._disk))
             self._frozen = False
 
     def tear_log(self, part: float) -> str:
-        """Leave a part (0 to 1) of a record at the end of the Raft log, as a write that was cut off does.
+        """Cut the last record of the Raft log to a fraction (0 to 1) of its length, like an interrupted write.
 
-        Whole records stay: they may have been promised to others, and SIGKILL does not take them either. Returns what
-        was done.
+        Earlier records stay, because they may have been acknowledged, and SIGKILL would not lose them either. Return a
+        description of the damage.
         """
         path = self.data / "raft" / "log"
         start = len(RAFT_LOG.header)
@@ -240,30 +258,31 @@ class Machine:
         return f"{len(torn)} of {len(record)} bytes of a record"
 
     def set_clock(self, offset: int) -> None:
-        """The wall clock is off by so many seconds from now on."""
+        """Offset the wall clock by this many seconds from now on."""
         with open(self._offset, "r+b" if self._offset.exists() else "w+b") as file:
             file.write(struct.pack("<q", offset))
 
-    # ---- looking
+    # ---- inspection
 
     def paused(self) -> list[int]:
-        """Those of its victims that stand still."""
-        return [one.pid for one in self.victims if psutil.Process(one.pid).status() == psutil.STATUS_STOPPED]
+        """Return the PIDs of the victims that are paused."""
+        return [victim.pid for victim in self.victims if psutil.Process(victim.pid).status() == psutil.STATUS_STOPPED]
 
     def output(self) -> str:
-        """Everything that all starts of its peer have said."""
+        """Return the peer's output from all of its starts."""
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def close(self) -> None:
-        """End everything on it and let go of its disk."""
+        """End all processes of the machine and release its disk."""
         self.thaw_disk()
         self.thaw()
         self.kill_all()
         for victim in self.victims:
             victim.kill()
             victim.wait()
-        for left in Path("/run/raftchaos").glob(f"{self.address}-{API_PORT}.*"):
-            left.unlink(missing_ok=True)  # its namespace has another name for it than ours
+        for leftover in Path("/run/raftchaos").glob(f"{self.address}-{API_PORT}.*"):
+            # The socket has a different name in the machine's namespace than in ours.
+            leftover.unlink(missing_ok=True)
         unmount(self._disk)
         unmount(self._memory)
         shutil.rmtree(self._home, ignore_errors=True)

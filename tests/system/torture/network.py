@@ -1,7 +1,7 @@
-"""Machines for peers: network namespaces on one bridge, which stands in a namespace of its own.
+"""The network of the simulated machines: namespaces on one bridge, which has a namespace of its own.
 
-Nothing of it is seen from outside: the pairs of interfaces are made inside these namespaces, whose names hold the
-process id of the test. Whoever makes a `Network` closes it.
+Nothing is visible from outside, because the veth pairs are created inside the namespaces. Their names contain the
+test's process ID. The creator of a `Network` must close it.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ BLOCKADE = "nemesis"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def run(*words: str, text: str | None = None) -> str:
-    """The output of a command. Raises AssertionError with what it said if it fails."""
-    done = subprocess.run(words, input=text, capture_output=True, text=True, timeout=20)
-    if done.returncode:
-        raise AssertionError(f"{' '.join(words)} failed: {done.stderr.strip() or done.stdout.strip()}")
-    return done.stdout
+def run(*arguments: str, text: str | None = None) -> str:
+    """Run a command and return its output. Raise AssertionError with its message if it fails."""
+    process = subprocess.run(arguments, input=text, capture_output=True, text=True, timeout=20)
+    if process.returncode:
+        raise AssertionError(f"{' '.join(arguments)} failed: {process.stderr.strip() or process.stdout.strip()}")
+    return process.stdout
 
 
 def enter(namespace: str) -> None:
-    """From now on this thread is in that namespace, with every socket and process that it makes."""
+    """Move this thread into a namespace, with every socket and process that it creates from now on."""
     fd = os.open(f"/run/netns/{namespace}", os.O_RDONLY | os.O_CLOEXEC)
     try:
         if _libc.setns(fd, CLONE_NEWNET):
@@ -40,19 +40,19 @@ def enter(namespace: str) -> None:
 
 @contextlib.contextmanager
 def inside(namespace: str) -> Iterator[None]:
-    """For a while this thread is in that namespace, and afterwards again where it was."""
-    before = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    """Run the block with this thread in a namespace, and return to the previous one afterwards."""
+    previous_fd = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         enter(namespace)
         yield
     finally:
-        if _libc.setns(before, CLONE_NEWNET):
+        if _libc.setns(previous_fd, CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot leave the namespace {namespace}")
-        os.close(before)
+        os.close(previous_fd)
 
 
 def pids_in(namespace: str) -> list[int]:
-    """The processes in a namespace, without this one."""
+    """Return the processes in a namespace, except this one."""
     return [pid for pid in map(int, run("ip", "netns", "pids", namespace).split()) if pid != os.getpid()]
 
 
@@ -63,7 +63,7 @@ class Network:
         self.prefix = f"raftchaos-{os.getpid()}"
         self.bridge = f"{self.prefix}-bridge"
         self.numbers = range(1, count + 1)
-        self._made: list[str] = []
+        self._namespaces: list[str] = []
         try:
             self._make(self.bridge)
             run("ip", "-n", self.bridge, "link", "add", "br0", "type", "bridge")
@@ -76,11 +76,12 @@ class Network:
 
     def _make(self, name: str) -> None:
         run("ip", "netns", "add", name)
-        self._made.append(name)
+        self._namespaces.append(name)
         run("ip", "-n", name, "link", "set", "lo", "up")
 
     def _join(self, number: int) -> None:
-        name, port = self.namespace(number), f"port{number}"
+        name = self.namespace(number)
+        port = f"port{number}"
         self._make(name)
         run("ip", "-n", self.bridge, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", name)
         run("ip", "-n", self.bridge, "link", "set", port, "master", "br0", "up")
@@ -88,18 +89,18 @@ class Network:
         run("ip", "-n", name, "link", "set", "eth0", "up")
 
     def namespace(self, number: int) -> str:
-        """The name of a machine's namespace."""
+        """Return the name of a machine's namespace."""
         return f"{self.prefix}-{number}"
 
     @staticmethod
     def address(number: int) -> str:
-        """Its address."""
+        """Return a machine's IP address."""
         return f"{SUBNET}{number}"
 
     # ---- partitions
 
     def block(self, receiver: int, senders: Iterable[int]) -> None:
-        """The machine hears nothing of these any more: their packets are dropped as they arrive."""
+        """Make a machine drop all incoming packets from these senders."""
         addresses = ", ".join(self.address(sender) for sender in sorted(senders))
         self._nft(
             receiver,
@@ -108,23 +109,23 @@ class Network:
         )
 
     def unblock(self, receiver: int) -> None:
-        """It hears everybody again."""
+        """Make a machine accept packets from all senders again."""
         self._nft(receiver, f"table inet {BLOCKADE}\ndelete table inet {BLOCKADE}\n")
 
     def _nft(self, number: int, rules: str) -> None:
         run("ip", "netns", "exec", self.namespace(number), "nft", "-f", "-", text=rules)
 
-    # ---- what is left
+    # ---- leftovers
 
     def left_behind(self, number: int) -> list[str]:
-        """nftables rules and queueing disciplines of a machine beyond those that it was made with."""
+        """Return the nftables rules and queueing disciplines that a machine did not have at its creation."""
         rules = run("ip", "netns", "exec", self.namespace(number), "nft", "list", "ruleset").strip()
         disciplines = run("tc", "-n", self.namespace(number), "qdisc", "show").splitlines()
         return [*([rules] if rules else []), *(line for line in disciplines if " noqueue " not in f"{line} ")]
 
     def close(self) -> None:
         """End every process in the namespaces, and remove them."""
-        for name in reversed(self._made):
+        for name in reversed(self._namespaces):
             with contextlib.suppress(AssertionError):
                 for process in _processes(pids_in(name)):
                     with contextlib.suppress(psutil.NoSuchProcess):
@@ -132,7 +133,7 @@ class Network:
                         process.wait(5)
             with contextlib.suppress(AssertionError):
                 run("ip", "netns", "delete", name)
-        self._made = []
+        self._namespaces = []
 
 
 def _processes(pids: Iterable[int]) -> Iterator[psutil.Process]:

@@ -1,6 +1,6 @@
-"""The real thing: five peers on five machines, everything that can go wrong, and the guarantees held against it.
+"""The torture test: five peers on five simulated machines must keep every guarantee under every disturbance.
 
-`make torture MINUTES=10` is the same for longer and with another seed each time; SEED=n repeats one.
+`make torture MINUTES=10` runs it for longer, with a new seed each time. SEED=n repeats a run.
 """
 
 from __future__ import annotations
@@ -30,48 +30,48 @@ SECONDS = MINUTES * 60 or 100.0
 
 
 @pytest.fixture
-def theatre(require: Callable[[bool, str], None]) -> Any:
-    """Five ready peers."""
+def environment(require: Callable[[bool, str], None]) -> Any:
+    """Provide five ready peers."""
     require(os.geteuid() == 0, "the rights of root: run this test as root, for network namespaces and mounts")
     needed = {"ip": "iproute2", "tc": "iproute2", "nft": "nftables", "cc": "gcc", "mkfs.ext4": "e2fsprogs"}
-    for word, package in needed.items():
-        require(shutil.which(word) is not None, f"the command {word}: apt-get install {package}")
+    for program, package in needed.items():
+        require(shutil.which(program) is not None, f"the command {program}: apt-get install {package}")
     require(Path("/usr/include/dlfcn.h").exists(), "the headers of the C library: apt-get install libc6-dev")
     require(Path("/dev/loop-control").exists(), "loop devices")
-    with TortureEnvironment() as made:
-        yield made
+    with TortureEnvironment() as started:
+        yield started
 
 
 @pytest.mark.timeout(SECONDS + 600)
-@pytest.mark.flaky(reruns=0)  # a broken guarantee is one, also if it holds the next time
-def test_every_guarantee_holds_under_torture(theatre: TortureEnvironment) -> None:
+@pytest.mark.flaky(reruns=0)  # A broken guarantee is a bug, even if it holds in the next run.
+def test_every_guarantee_holds_under_torture(environment: TortureEnvironment) -> None:
     schedule = draw(SEED, SECONDS, range(1, PEERS + 1))
     print(f"\ntorture with {schedule}", flush=True)
-    nemesis = Nemesis(schedule, theatre.machines, theatre.network, theatre.history)
+    nemesis = Nemesis(schedule, environment.machines, environment.network, environment.history)
     problems: list[str] = []
     try:
-        torture(theatre, nemesis, schedule)
-        theatre.heal()
-        final = with_forgotten(theatre.settle(), theatre.history)
-        theatre.history.injections = theatre.injections()
-        problems += check(theatre.history, final)
-        problems += theatre.defects()
-        problems += theatre.stop()
+        torture(environment, nemesis, schedule)
+        environment.heal()
+        final = with_forgotten(environment.settle(), environment.history)
+        environment.history.injections = environment.injections()
+        problems += check(environment.history, final)
+        problems += environment.defects()
+        problems += environment.stop()
     except BaseException as error:
         problems.append(f"{type(error).__name__}: {error}")
         raise
     finally:
         print("\n".join(nemesis.log))
-        print(summary(theatre.history), flush=True)
+        print(summary(environment.history), flush=True)
         if problems:
-            tell(theatre, schedule, nemesis, problems)
+            report_failure(environment, schedule, nemesis, problems)
     assert not problems, f"seed {SEED}:\n" + "\n".join(problems[:40])
 
 
-def torture(theatre: TortureEnvironment, nemesis: Nemesis, schedule: Schedule) -> None:
-    """Clients, watchers and nemesis together, for as long as the schedule says."""
-    watching = watchers(theatre.machines, theatre.history)
-    working = clients(theatre.machines, schedule.seed, theatre.history)
+def torture(environment: TortureEnvironment, nemesis: Nemesis, schedule: Schedule) -> None:
+    """Run the clients, the watchers and the nemesis together for the duration of the schedule."""
+    watching = watchers(environment.machines, environment.history)
+    working = clients(environment.machines, schedule.seed, environment.history)
     for worker in (*watching, *working):
         worker.start()
     try:
@@ -86,38 +86,40 @@ def torture(theatre: TortureEnvironment, nemesis: Nemesis, schedule: Schedule) -
 
 
 def with_forgotten(final: dict[str, str], history: History) -> dict[str, str]:
-    """A cluster keeps so many ended tasks. Of those that went since, the ending that a client saw counts."""
+    """Fill in the status that a client saw for tasks that the cluster has dropped from its limited history."""
     if len(final) <= limits.MAX_FINISHED_TASKS:
         return final
-    seen = {one.task: one.status for one in history.operations if one.status in FINAL}
-    return {task: seen.get(task, status) if status == ABSENT else status for task, status in final.items()}
+    observed_endings = {
+        operation.task: operation.status for operation in history.operations if operation.status in FINAL
+    }
+    return {task: observed_endings.get(task, status) if status == ABSENT else status for task, status in final.items()}
 
 
 def summary(history: History) -> str:
-    """What was done, in numbers: a torture in which nothing happened proves nothing."""
+    """Return counts of what happened, because a run in which nothing happened proves nothing."""
     kinds: dict[str, int] = {}
-    for one in history.operations:
-        key = f"{one.kind} {one.outcome}"
+    for operation in history.operations:
+        key = f"{operation.kind} {operation.outcome}"
         kinds[key] = kinds.get(key, 0) + 1
-    asked = [sample for sample in history.samples if sample.proxy not in (RULES, PROCESSES)]
-    faults = [sample for sample in asked if sample.task]
+    requests = [sample for sample in history.samples if sample.proxy not in (RULES, PROCESSES)]
+    faults = [sample for sample in requests if sample.task]
     caught = sum(
         any(sample.node == span.node and span.begin - 0.5 < sample.end < span.begin for sample in faults)
         for span in history.cut
     )
     return (
-        f"operations: {kinds}\n{len(asked)} requests through proxies, {len(faults)} met a fault; "
+        f"operations: {kinds}\n{len(requests)} requests through proxies, {len(faults)} met a fault; "
         f"{len(history.injections)} runs were injected; {len(history.sightings)} looks at peers; "
         f"of {len(history.cut)} times that a node was cut off, dead or frozen, {caught} were in the middle of a fault"
     )
 
 
-def tell(theatre: TortureEnvironment, schedule: Schedule, nemesis: Nemesis, problems: list[str]) -> None:
-    """Keep everything and print the most important of it."""
-    theatre.kept = True
-    (theatre.root / "nemesis.log").write_text(f"{schedule}\n\n" + "\n".join(nemesis.log) + "\n")
-    (theatre.root / "problems.txt").write_text("\n".join(problems) + "\n")
-    theatre.history.save(theatre.root / "history.jsonl")
-    print(f"seed {SEED}; the peers' logs and the history are kept in {theatre.root}")
+def report_failure(environment: TortureEnvironment, schedule: Schedule, nemesis: Nemesis, problems: list[str]) -> None:
+    """Keep all files, and print the most important parts."""
+    environment.keep_files = True
+    (environment.root / "nemesis.log").write_text(f"{schedule}\n\n" + "\n".join(nemesis.log) + "\n")
+    (environment.root / "problems.txt").write_text("\n".join(problems) + "\n")
+    environment.history.save(environment.root / "history.jsonl")
+    print(f"seed {SEED}; the peers' logs and the history are kept in {environment.root}")
     print("\n".join(problems[:40]))
-    print(theatre.logs(), flush=True)
+    print(environment.logs(), flush=True)

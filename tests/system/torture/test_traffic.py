@@ -1,4 +1,4 @@
-"""What the watchers look at is there when a fault is on, and only then."""
+"""Tests that the watchers see a partition exactly while it is active."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from tests.system.torture.traffic import rules_in_force
 
 def test_a_partition_is_seen_while_it_is_on(require: Callable[[bool, str], None]) -> None:
     require(os.geteuid() == 0, "the rights of root, for network namespaces")
-    table, name = f"{TABLE_PREFIX}seen", "partition_1"
+    table = f"{TABLE_PREFIX}seen"
+    name = "partition_1"
     rules = render_rules(RuleSpec(table, name, "a partition", PacketMatch(ports=((1, 1),)), drop_action(100)), 60.0)
     with contextlib.closing(Network(1)) as network, inside(network.namespace(1)):
         assert not rules_in_force()

@@ -1,4 +1,4 @@
-"""Who watches from outside: the service behind the proxies, steady requests through them, looks at every peer."""
+"""Outside observation: the service behind the proxies, steady requests through them, and polls of every peer."""
 
 from __future__ import annotations
 
@@ -17,36 +17,38 @@ from tests.system.torture.history import PROCESSES, RULES, History, Sample, Sigh
 from tests.system.torture.machines import PROXIES, UPSTREAM_PORT, Machine
 
 FAULT_MARK = "fault "
-"""An injected answer's body begins with it and goes on with the id of its task."""
+"""The body of an injected response begins with this prefix, followed by the ID of its task."""
 SAMPLE_INTERVAL = 0.12
 SAMPLE_TIMEOUT = 3.0
-LOOK_INTERVAL = 0.4
+POLL_INTERVAL = 0.4
 MANY = "many"
-"""The task of a fault that does not say whose it is."""
+"""The task name for a fault that does not identify its task."""
 SERVICE = b"service"
 _ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s" % (len(SERVICE), SERVICE)
 
 
 class Worker(threading.Thread):
-    """A thread that does one thing again and again in the namespace of one machine, until it is closed."""
+    """A thread that repeats an action in the namespace of one machine until it is closed."""
 
-    def __init__(self, machine: Machine, turn: Callable[[], None], pause: Callable[[], float], what: str) -> None:
-        super().__init__(name=f"{what} {machine.name}", daemon=True)
+    def __init__(self, machine: Machine, action: Callable[[], None], pause: Callable[[], float], label: str) -> None:
+        super().__init__(name=f"{label} {machine.name}", daemon=True)
         self.error: BaseException | None = None
-        self._machine, self._turn, self._pause = machine, turn, pause
+        self._machine = machine
+        self._action = action
+        self._pause = pause
         self._end = threading.Event()
 
     def run(self) -> None:
         try:
             network.enter(self._machine.namespace)
             while not self._end.is_set():
-                self._turn()
+                self._action()
                 self._end.wait(self._pause())
-        except BaseException as error:  # noqa: BLE001 - told by `close`
+        except BaseException as error:  # noqa: BLE001  # `close` raises it.
             self.error = error
 
     def close(self) -> None:
-        """End it. Raises what ended it before."""
+        """Stop the thread, and raise the error that ended it earlier, if any."""
         self._end.set()
         self.join(30)
         if self.error is not None:
@@ -54,7 +56,7 @@ class Worker(threading.Thread):
 
 
 def close_all(workers: Sequence[Worker]) -> None:
-    """End them all, then raise the first error."""
+    """Stop all workers, then raise the first error."""
     with contextlib.ExitStack() as stack:
         for worker in workers:
             stack.callback(worker.close)
@@ -77,7 +79,8 @@ class Services:
 
     def _open(self, machines: Sequence[Machine]) -> None:
         for machine in machines:
-            network.enter(machine.namespace)  # of this thread, which ends here; a socket stays where it was made
+            # This affects only this short-lived thread. A socket stays in the namespace where it was created.
+            network.enter(machine.namespace)
             self._listening.append(socket.create_server(("127.0.0.1", UPSTREAM_PORT), backlog=256))
 
     def _serve(self) -> None:
@@ -93,7 +96,7 @@ class Services:
                 writer.write(_ANSWER)
                 await writer.drain()
         except (OSError, EOFError, TimeoutError):
-            pass  # the proxy or the one behind it has gone: that is what this is about
+            pass  # The proxy or its client is gone, which is expected in this test.
         finally:
             writer.close()
 
@@ -111,17 +114,17 @@ class Services:
 
 
 def sample(node: str, proxy: str) -> Sample:
-    """One request through a proxy of the machine whose namespace this thread is in."""
+    """Send a request through a proxy of the machine whose namespace this thread is in."""
     start = now()
     connection = http.client.HTTPConnection("127.0.0.1", PROXIES[proxy], timeout=SAMPLE_TIMEOUT)
     try:
         connection.request("GET", "/", headers={"Connection": "close"})
-        answer = connection.getresponse()
-        body = answer.read().decode(errors="replace")
+        response = connection.getresponse()
+        body = response.read().decode(errors="replace")
         if body.startswith(FAULT_MARK):
             result = body
         else:
-            result = "ok" if body == SERVICE.decode() else f"{answer.status} {body[:60]!r}"
+            result = "ok" if body == SERVICE.decode() else f"{response.status} {body[:60]!r}"
     except (OSError, http.client.HTTPException) as error:
         result = type(error).__name__
     finally:
@@ -130,30 +133,30 @@ def sample(node: str, proxy: str) -> Sample:
 
 
 def watchers(machines: Sequence[Machine], history: History) -> list[Worker]:
-    """Steady requests through each proxy, and a look at each peer."""
-    found = []
+    """Return workers that send steady requests through each proxy and poll each peer."""
+    workers = []
     for machine in machines:
-        found += [
+        workers += [
             Worker(machine, _sampling(machine, proxy, history), lambda: SAMPLE_INTERVAL, f"{proxy} of")
             for proxy in PROXIES
         ]
-        found.append(Worker(machine, _looking(machine, history), lambda: LOOK_INTERVAL, "looks at"))
-        found.append(Worker(machine, _counting(machine, history), lambda: LOOK_INTERVAL, "faults without a proxy on"))
-    return found
+        workers.append(Worker(machine, _polling(machine, history), lambda: POLL_INTERVAL, "looks at"))
+        workers.append(Worker(machine, _counting(machine, history), lambda: POLL_INTERVAL, "faults without a proxy on"))
+    return workers
 
 
 def _counting(machine: Machine, history: History) -> Callable[[], None]:
     def count() -> None:
-        for what, there in ((RULES, rules_in_force), (PROCESSES, machine.paused)):
+        for kind, is_active in ((RULES, rules_in_force), (PROCESSES, machine.paused)):
             start = now()
-            result = f"{FAULT_MARK}{MANY}" if there() else "ok"
-            history.samples.append(Sample(machine.name, what, start, now(), result))
+            result = f"{FAULT_MARK}{MANY}" if is_active() else "ok"
+            history.samples.append(Sample(machine.name, kind, start, now(), result))
 
     return count
 
 
 def rules_in_force() -> bool:
-    """Whether the kernel drops anything for raftchaos in the namespace that this thread is in."""
+    """Return whether the kernel drops any packets for raftchaos in this thread's namespace."""
     return any(nftables.list_live(table) for table in nftables.list_tables() if table.startswith(TABLE_PREFIX))
 
 
@@ -161,15 +164,15 @@ def _sampling(machine: Machine, proxy: str, history: History) -> Callable[[], No
     return lambda: history.samples.append(sample(machine.name, proxy))
 
 
-def _looking(machine: Machine, history: History) -> Callable[[], None]:
-    def look() -> None:
-        answer = machine.ask("GET", "/status", timeout=2.0)
-        if answer.status == 200:
-            history.sightings.append(sighting(machine.name, answer.body))
+def _polling(machine: Machine, history: History) -> Callable[[], None]:
+    def poll() -> None:
+        response = machine.ask("GET", "/status", timeout=2.0)
+        if response.status == 200:
+            history.sightings.append(sighting(machine.name, response.body))
 
-    return look
+    return poll
 
 
 def sighting(peer: str, status: dict[str, Any]) -> Sighting:
-    """What a peer's status says."""
+    """Convert a peer's status to a `Sighting`."""
     return Sighting(peer, now(), status["index"], status["stateHash"], status["role"], status["term"])

@@ -1,4 +1,4 @@
-"""What the clients ask for: documents and operations, drawn from the seed."""
+"""The clients' workload: documents and operations that are drawn from the seed."""
 
 from __future__ import annotations
 
@@ -9,35 +9,38 @@ from collections.abc import Sequence
 from typing import Any
 
 from tests.support.processes.cluster_driver import orchestration
-from tests.system.torture.asking import Answer
+from tests.system.torture.api_client import Answer
 from tests.system.torture.history import ABSENT, DEADLINE, FAIL, FINAL, OK, History, Operation, now
 from tests.system.torture.machines import Machine
 from tests.system.torture.traffic import FAULT_MARK, Worker
 
 MODES = ("sequential", "sequential", "parallel", "leaderAssigned", "peerToPeer")
-"""Sequential twice: so that there is always one whose node can be cut off."""
+"""Sequential appears twice, so that there is always such a task whose node can be cut off."""
 OPERATIONS = {"submit": 30, "read": 30, "strong": 30, "cancel": 6}
-"""How often a client does what."""
+"""The relative frequency of each operation."""
 OPEN_TASKS = 2
-"""Tasks that a client has open at once; more would only wait for one another."""
-AT_HOME = 0.7
-"""The part of the requests that go to the peer on the client's own side."""
+"""The number of tasks that a client has open at once. More would only wait for one another."""
+LOCAL_SHARE = 0.7
+"""The share of requests that go to the peer on the client's own machine."""
 SUBMIT_TRIES = 4
-SHORT, LONG, LONG_PART = (1.0, 3.0), (8.0, 14.0), 0.2
-"""Seconds that a fault lasts: mostly little, so that much happens; a part of them longer than L + R."""
+SHORT = (1.0, 3.0)
+LONG = (8.0, 14.0)
+LONG_SHARE = 0.2
+"""Fault durations in seconds. Most are short, so that much happens. Some outlast the lease and the revert budget."""
 
 
 def document(rng: random.Random, mode: str, task: str, nodes: int) -> dict[str, Any]:
-    """A document of this mode whose faults say which task they belong to."""
+    """Return a document of this mode whose faults identify their task."""
     proxy = "queue" if mode == "sequential" else "web"
     steps = []
     for number in range(rng.choice((1, 1, 2))):
         step: dict[str, Any] = {
             "name": f"step-{number}",
             "scenario": "http_error",
-            "durationSeconds": round(rng.uniform(*(LONG if rng.random() < LONG_PART else SHORT)), 1),
+            "durationSeconds": round(rng.uniform(*(LONG if rng.random() < LONG_SHARE else SHORT)), 1),
             "delayBeforeSeconds": rng.choice((0, 0, 0.5)),
-            "continueOnFailure": mode == "sequential" or rng.random() < 0.6,  # so that the next node is next
+            # A sequential task must move on to the next node.
+            "continueOnFailure": mode == "sequential" or rng.random() < 0.6,
             "parameters": {"proxy": proxy, "statusCode": 503, "body": f"{FAULT_MARK}{task}/{number}"},
         }
         if proxy == "web" and rng.random() < 0.25:
@@ -47,60 +50,62 @@ def document(rng: random.Random, mode: str, task: str, nodes: int) -> dict[str, 
     return orchestration(mode, steps, {"count": count}, safety={"deadlineSeconds": DEADLINE})
 
 
-class Board:
-    """What the clients tell one another: the ids of the newest tasks."""
+class RecentTasks:
+    """The IDs of the newest tasks, shared by all clients."""
 
     def __init__(self) -> None:
         self._tasks: deque[str] = deque(maxlen=12)
         self._lock = threading.Lock()
 
     def add(self, task: str) -> None:
-        """A task may exist from now on."""
+        """Add a task that may exist from now on."""
         with self._lock:
             self._tasks.append(task)
 
     def pick(self, rng: random.Random) -> str:
-        """One of them, or nothing."""
+        """Return a random task ID, or "" if there is none."""
         with self._lock:
             return rng.choice(list(self._tasks)) if self._tasks else ""
 
 
 class Client:
-    """A client on the side of one machine: it does one operation a turn, and remembers what it has seen."""
+    """A client on one machine. It performs one operation at a time, and remembers the highest index that it saw."""
 
     def __init__(
-        self, machine: Machine, machines: Sequence[Machine], seed: int, history: History, board: Board
+        self, machine: Machine, machines: Sequence[Machine], seed: int, history: History, recent_tasks: RecentTasks
     ) -> None:
         self._name = f"client-{machine.number}"
-        self._home, self._machines = machine, machines
+        self._home = machine
+        self._machines = machines
         self._rng = random.Random(f"torture/{seed}/{self._name}")
-        self._history, self._board = history, board
-        self._seen = 0
+        self._history = history
+        self._recent_tasks = recent_tasks
+        self._highest_index = 0
         self._open: list[str] = []
         self._count = 0
 
     def worker(self) -> Worker:
-        """Its thread."""
-        return Worker(self._home, self.turn, lambda: self._rng.uniform(0.2, 0.8), "client at")
+        """Return the thread that runs this client."""
+        return Worker(self._home, self.step, lambda: self._rng.uniform(0.2, 0.8), "client at")
 
-    def turn(self) -> None:
-        """One operation."""
+    def step(self) -> None:
+        """Perform one random operation."""
         kind = self._rng.choices(list(OPERATIONS), list(OPERATIONS.values()))[0]
         if kind == "submit":
             if len(self._open) < OPEN_TASKS:
                 self._submit()
                 return
             kind = "read"
-        own = kind == "cancel" or self._rng.random() < 0.5
-        task = self._rng.choice(self._open) if own and self._open else self._board.pick(self._rng)
+        prefer_own_task = kind == "cancel" or self._rng.random() < 0.5
+        task = self._rng.choice(self._open) if prefer_own_task and self._open else self._recent_tasks.pick(self._rng)
         if task:
-            self._about(kind, task)
+            self._read_or_cancel(kind, task)
 
     def _peer(self) -> Machine:
-        return self._home if self._rng.random() < AT_HOME else self._rng.choice(self._machines)
+        return self._home if self._rng.random() < LOCAL_SHARE else self._rng.choice(self._machines)
 
     def _submit(self) -> None:
-        """With one id, until somebody knows whether it was accepted, as users are told to do."""
+        """Submit with the same ID until the outcome is known, as the documentation advises."""
         self._count += 1
         task = f"{self._name}-{self._count}"
         mode = self._rng.choice(MODES)
@@ -109,44 +114,44 @@ class Client:
         body: dict[str, Any] = {"id": task, "document": document(self._rng, mode, task, len(self._machines))}
         for number, step in enumerate(body["document"]["spec"]["steps"]):
             self._history.durations[f"{task}/{number}"] = step["durationSeconds"]
-        self._board.add(task)
+        self._recent_tasks.add(task)
         for _ in range(SUBMIT_TRIES):
-            done = self._operate("submit", task, "POST", "/tasks", body)
-            if done.outcome == OK:
+            operation = self._operate("submit", task, "POST", "/tasks", body)
+            if operation.outcome == OK:
                 self._open.append(task)
                 return
-            if done.outcome == FAIL:
+            if operation.outcome == FAIL:
                 return
 
-    def _about(self, kind: str, task: str) -> None:
+    def _read_or_cancel(self, kind: str, task: str) -> None:
         if kind == "cancel":
             self._operate(kind, task, "POST", f"/tasks/{task}/cancel", {"reason": "changed my mind"})
             return
-        query = "consistency=strong" if kind == "strong" else f"atLeast={self._seen}"
-        done = self._operate(kind, task, "GET", f"/tasks/{task}?{query}")
-        if done.outcome == OK and (done.status in FINAL or done.status == ABSENT) and task in self._open:
+        query = "consistency=strong" if kind == "strong" else f"atLeast={self._highest_index}"
+        operation = self._operate(kind, task, "GET", f"/tasks/{task}?{query}")
+        if operation.outcome == OK and (operation.status in FINAL or operation.status == ABSENT) and task in self._open:
             self._open.remove(task)
 
     def _operate(self, kind: str, task: str, method: str, path: str, body: Any = None) -> Operation:
         peer = self._peer()
-        least = self._seen if kind == "read" else 0
-        done = operate(peer, Operation(self._name, peer.name, kind, task, now(), least=least), method, path, body)
-        if done.outcome == OK:
-            self._seen = max(self._seen, done.index)
-        self._history.operations.append(done)
-        return done
+        least = self._highest_index if kind == "read" else 0
+        operation = operate(peer, Operation(self._name, peer.name, kind, task, now(), least=least), method, path, body)
+        if operation.outcome == OK:
+            self._highest_index = max(self._highest_index, operation.index)
+        self._history.operations.append(operation)
+        return operation
 
 
-def operate(peer: Machine, done: Operation, method: str, path: str, body: Any = None) -> Operation:
-    """Do it, and note what came of it."""
+def operate(peer: Machine, operation: Operation, method: str, path: str, body: Any = None) -> Operation:
+    """Send the request, and record its result in the operation."""
     answer = peer.ask(method, path, body)
-    done.completed = now()
-    fill(done, answer)
-    return done
+    operation.completed = now()
+    fill(operation, answer)
+    return operation
 
 
 def fill(operation: Operation, answer: Answer) -> None:
-    """What the answer says about the operation. That a task is not there is the answer to a read."""
+    """Copy the result of a request into the operation. For a read, "not found" is a successful result."""
     absent = answer.code == "not-found" and operation.kind in ("read", "strong")
     operation.outcome = OK if absent else answer.outcome
     operation.problem = answer.problem
@@ -156,6 +161,6 @@ def fill(operation: Operation, answer: Answer) -> None:
 
 
 def clients(machines: Sequence[Machine], seed: int, history: History) -> list[Worker]:
-    """One client on each side."""
-    board = Board()
-    return [Client(machine, machines, seed, history, board).worker() for machine in machines]
+    """Return one client for each machine."""
+    recent_tasks = RecentTasks()
+    return [Client(machine, machines, seed, history, recent_tasks).worker() for machine in machines]

@@ -27,93 +27,103 @@ from tests.support.processes.http_traffic import Sampler, probe
 from tests.support.services.real_servers import nginx, postgres, reachable
 from tests.system.verdicts.entries import Entry, entries
 
-AT_MOST = 400.0
-"""Seconds for one entry, whatever happens; the longest takes half of it."""
+TIMEOUT_SECONDS = 400.0
+"""The time limit for one entry. The longest takes half of it."""
 SHOP = Path(__file__).with_name("shop.py")
 PORTS = {"redis": 6379, "postgresql": 5432, "payments": 8000}
 INTERVAL = 0.25
-AFTERWARDS = 10.0
-"""Seconds for which customers are watched after the end, to see what lasts."""
+WATCH_AFTER_SECONDS = 10.0
+"""The seconds for which customers are watched after the end, to detect lasting damage."""
 
 
-class Played(msgspec.Struct, frozen=True):
-    """What an entry came to."""
+class EntryResult(msgspec.Struct, frozen=True):
+    """The result of running an entry."""
 
     verdict: str
     line: str
-    """The last that the user reads."""
+    """The last line of output."""
     before: list[str]
-    """What he read before."""
+    """The earlier lines of output."""
     seconds: float
-    asked: int
+    requests: int
     bad: int
-    """How many of the customers' requests had no good answer in time."""
+    """The number of customer requests that got no good response in time."""
     wrong: float
-    """The share of those from the first to the last of them."""
+    """The share of bad responses, from the first to the last bad one."""
     outage: float
-    """The longest time in seconds without a good answer."""
+    """The longest time in seconds without a good response."""
 
 
-def play(name: str, measure: bool = False) -> Played:
-    """Plays an entry; returns when nothing of it is left. With `measure` nobody judges, so faults run to their end.
+def play(name: str, measure: bool = False) -> EntryResult:
+    """Run an entry, and return once all of its processes have ended.
 
-    Raises RuntimeError with what it printed if it could not be played.
+    With `measure`, nothing is evaluated, so the faults run to their end.
+
+    Raises:
+        RuntimeError: The entry could not be run. The message contains its output.
     """
     with tempfile.TemporaryDirectory(prefix="raftchaos-verdict-", ignore_cleanup_errors=True) as folder:
         Path(folder).chmod(0o711)  # PostgreSQL runs as another user
-        own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_STATE_HOME"), folder)
+        private_folders = dict.fromkeys(
+            ("HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_STATE_HOME"), folder
+        )
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("RAFTCHAOS_", "XDG_"))}
-        environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"  # for `raftchaos` in a line
-        apart = ("unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child")
-        done = subprocess.run(
-            [*apart, sys.executable, "-m", __spec__.name, name, *(["measure"] if measure else [])],
-            env=environment | own, capture_output=True, text=True, timeout=AT_MOST, check=False,
-        )  # fmt: skip
-    if done.returncode:
-        raise RuntimeError(f"{name} could not be played: {done.stderr[-3000:]}")
-    return msgspec.json.decode(done.stdout.splitlines()[-1], type=Played)
+        # The entries' shell commands call `raftchaos`.
+        environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
+        unshare = ("unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child")
+        process = subprocess.run(
+            [*unshare, sys.executable, "-m", __spec__.name, name, *(["measure"] if measure else [])],
+            env=environment | private_folders,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_SECONDS,
+            check=False,
+        )
+    if process.returncode:
+        raise RuntimeError(f"{name} could not be played: {process.stderr[-3000:]}")
+    return msgspec.json.decode(process.stdout.splitlines()[-1], type=EntryResult)
 
 
-def _inside(entry: Entry, measure: bool) -> Played:
+def _play_in_namespace(entry: Entry, measure: bool) -> EntryResult:
     folder = Path.home()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     cluster = Cluster(folder)
     cluster.start(entry.nodes, lambda node: _proxies(entry, 10_000 * int(node.removeprefix("node-"))))
     os.environ["RAFTCHAOS_PEER"] = ",".join(f"127.0.0.1:{peer.api}" for peer in cluster.peers.values())
-    servers = _start(entry, folder)  # noqa: F841 - they run as long as somebody has them
+    servers = _start(entry, folder)  # noqa: F841  # The servers run as long as they are referenced.
     customers = None
     if entry.customers is not None:
-        with contextlib.suppress(AssertionError):  # some are never healthy
+        with contextlib.suppress(AssertionError):  # Some shops are never healthy.
             wait_until(lambda: probe(8080, entry.customers or "")[2] == 200, 15, "the shop answers")
         customers = Sampler(8080, entry.customers, INTERVAL)
     begin = time.monotonic()
     before, line, verdict = _run(entry, folder, _document(entry, measure), cluster)
     seconds = time.monotonic() - begin
     if measure:
-        time.sleep(AFTERWARDS)
-    patience = _patience(entry)
-    asked = [] if customers is None else list(customers.samples)
-    good = [(start, start + took, result == 200 and took < patience) for start, took, result in asked]
-    return Played(verdict, line, before, seconds, *_seen(good))
+        time.sleep(WATCH_AFTER_SECONDS)
+    timeout = _customer_timeout(entry)
+    requests = [] if customers is None else list(customers.samples)
+    outcomes = [(start, start + elapsed, result == 200 and elapsed < timeout) for start, elapsed, result in requests]
+    return EntryResult(verdict, line, before, seconds, *_summarize(outcomes))
 
 
-def _proxies(entry: Entry, above: int) -> list[dict[str, str]]:
+def _proxies(entry: Entry, port_offset: int) -> list[dict[str, str]]:
     ports = {**{name: PORTS[name] for name in entry.servers}, **entry.proxies}
     return [
-        {"name": name, "listen": f"127.0.0.1:{port + above}", "upstream": f"127.0.0.1:{port}"}
+        {"name": name, "listen": f"127.0.0.1:{port + port_offset}", "upstream": f"127.0.0.1:{port}"}
         for name, port in ports.items()
     ]
 
 
 def _start(entry: Entry, folder: Path) -> contextlib.ExitStack:
-    """Starts what the entry says, and waits until all of it listens; it ends with this process at the latest."""
+    """Start the entry's programs and wait until all listen. They end with this process at the latest."""
     stack = contextlib.ExitStack()
     for name in entry.servers:
         if name == "postgresql":
             stack.enter_context(postgres(PORTS[name]))
         else:
             _shell({"redis": "redis-server --save ''", "payments": "shop 8000"}[name])
-    for name in entry.servers:  # a client that finds nobody at first may end for good
+    for name in entry.servers:  # A client whose first connection fails may exit for good.
         wait_until(functools.partial(reachable, PORTS[name]), 90, f"{name} listens")
     for line in entry.run:
         _shell(line)
@@ -130,11 +140,11 @@ def _shell(line: str) -> subprocess.Popen[bytes]:
 
 
 def _document(entry: Entry, measure: bool) -> dict[str, Any]:
-    """The experiment as a file has it; to measure, without what would end its faults early."""
+    """Return the experiment's document. With `measure`, omit everything that would end its faults early."""
     spec = dict(entry.experiment)
     if measure:
-        for judging in ("steadyState", "assertions", "rollout", "recoverWithinSeconds"):
-            spec.pop(judging, None)
+        for field in ("steadyState", "assertions", "rollout", "recoverWithinSeconds"):
+            spec.pop(field, None)
         spec["steps"] = [
             {**{key: value for key, value in step.items() if key != "search"}, "ramp": {**step["search"], "steps": 2}}
             if "search" in step
@@ -145,26 +155,31 @@ def _document(entry: Entry, measure: bool) -> dict[str, Any]:
     return {**kind, "metadata": {"name": "experiment"}, "spec": spec}
 
 
-def _patience(entry: Entry) -> float:
-    """How long customers wait for an answer, in seconds: as long as the user said."""
-    probes = [one for one in entry.experiment.get("steadyState", ()) if one["type"] == "http"]
-    limits = [(one.get("timeoutSeconds", 1), one.get("expect", {}).get("belowMs", 60_000) / 1000) for one in probes]
+def _customer_timeout(entry: Entry) -> float:
+    """Return the seconds that customers wait for a response, according to the experiment's probes."""
+    probes = [http_probe for http_probe in entry.experiment.get("steadyState", ()) if http_probe["type"] == "http"]
+    limits = [
+        (http_probe.get("timeoutSeconds", 1), http_probe.get("expect", {}).get("belowMs", 60_000) / 1000)
+        for http_probe in probes
+    ]
     return min((min(pair) for pair in limits), default=5.0)
 
 
 def _run(entry: Entry, folder: Path, document: dict[str, Any], cluster: Cluster) -> tuple[list[str], str, str]:
-    """Runs the experiment as a user would; what he reads, the last line of it, and the verdict in that."""
+    """Run the experiment as a user would, and return the earlier output, the last line and its verdict."""
     file = folder / "experiment.yaml"
     file.write_text(yaml.safe_dump(document))
     command = [sys.executable, "-m", "raftchaos.cli.main", "run", str(file), "--wait"]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    told: list[str] = []
+    stderr_lines: list[str] = []
 
     def follow() -> None:
         assert process.stderr is not None
         for line in process.stderr:
-            told.append(line.strip())
-            if f" {entry.when}" in line and not any(f" {entry.when}" in one for one in told[:-1]):
+            stderr_lines.append(line.strip())
+            if f" {entry.when}" in line and not any(
+                f" {entry.when}" in earlier_line for earlier_line in stderr_lines[:-1]
+            ):
                 threading.Thread(target=_interfere, args=(entry, cluster), daemon=True).start()
 
     follower = threading.Thread(target=follow, daemon=True)
@@ -174,9 +189,9 @@ def _run(entry: Entry, folder: Path, document: dict[str, Any], cluster: Cluster)
     process.wait()
     follower.join()
     if not lines:
-        return [], " ".join(told), "refused"
-    words = lines[-1].split()
-    return told + lines[:-1], lines[-1], words[1].rstrip(":") if words[0] == "verdict" else lines[-1]
+        return [], " ".join(stderr_lines), "refused"
+    tokens = lines[-1].split()
+    return stderr_lines + lines[:-1], lines[-1], tokens[1].rstrip(":") if tokens[0] == "verdict" else lines[-1]
 
 
 def _interfere(entry: Entry, cluster: Cluster) -> None:
@@ -189,10 +204,9 @@ def _interfere(entry: Entry, cluster: Cluster) -> None:
         peer.start()
 
 
-def _seen(samples: Sequence[tuple[float, float, bool]]) -> tuple[int, int, float, float]:
-    """How many requests there were and how many were bad, the share of those from the first to the last of them, and
-    the longest time without a good answer."""
-    bad = [place for place, (_, _, good) in enumerate(samples) if not good]
+def _summarize(samples: Sequence[tuple[float, float, bool]]) -> tuple[int, int, float, float]:
+    """Return the number of requests, the number of bad ones, `EntryResult.wrong` and `EntryResult.outage`."""
+    bad = [index for index, (_, _, good) in enumerate(samples) if not good]
     if not bad:
         return len(samples), 0, 0.0, 0.0
     served = [samples[0][0], *(end for _, end, good in samples if good), samples[-1][1]]
@@ -201,5 +215,7 @@ def _seen(samples: Sequence[tuple[float, float, bool]]) -> tuple[int, int, float
 
 
 if __name__ == "__main__":
-    print(msgspec.json.encode(_inside(entries()[sys.argv[1]], "measure" in sys.argv[2:])).decode(), flush=True)
-    os._exit(0)  # ends the others, too, without waiting for any
+    print(
+        msgspec.json.encode(_play_in_namespace(entries()[sys.argv[1]], "measure" in sys.argv[2:])).decode(), flush=True
+    )
+    os._exit(0)  # This also ends all other processes, without waiting for them.

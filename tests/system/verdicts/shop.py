@@ -1,6 +1,6 @@
-"""A shop whose page needs a server. Its options say which, and what becomes of the page without it.
+"""A shop whose page depends on a server. Options select the server and how the page behaves without it.
 
-`/` needs the server, `/home` needs nothing. An answer is 200 or 503.
+`/` needs the server, and `/home` needs nothing. Every response is 200 or 503.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-Ask = Callable[[], object]
+Query = Callable[[], object]
 BREAKER_OPEN = 10.0  # seconds
 
 
-def options() -> argparse.Namespace:
-    """What the command line says; all times are seconds."""
+def parse_options() -> argparse.Namespace:
+    """Parse the command line. All times are in seconds."""
     parser = argparse.ArgumentParser(prog="shop")
     add = parser.add_argument
     add("port", type=int)
@@ -38,9 +38,12 @@ def options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def client(said: argparse.Namespace) -> Ask:
-    """Asks the server once, by the library that people use for it, which raises what it likes."""
-    url, timeout, retries, connections = said.needs, said.timeout, said.retries, said.connections
+def client(options: argparse.Namespace) -> Query:
+    """Return a function that queries the server once with its usual client library, which may raise any error."""
+    url = options.needs
+    timeout = options.timeout
+    retries = options.retries
+    connections = options.connections
     if url is None:
         return lambda: None
     if url.startswith("redis:"):
@@ -49,10 +52,10 @@ def client(said: argparse.Namespace) -> Ask:
         from redis.retry import Retry
 
         limits = {"socket_timeout": timeout, "socket_connect_timeout": timeout}
-        kept = BlockingConnectionPool.from_url(
+        redis_pool = BlockingConnectionPool.from_url(
             url, max_connections=connections, retry=Retry(ExponentialBackoff(cap=1, base=0.1), retries), **limits
         )
-        return lambda: Redis(connection_pool=kept).get("cart")
+        return lambda: Redis(connection_pool=redis_pool).get("cart")
     if url.startswith("postgresql:"):
         from psycopg_pool import ConnectionPool
 
@@ -66,65 +69,68 @@ def client(said: argparse.Namespace) -> Ask:
     from urllib3 import PoolManager
     from urllib3 import Retry as Again
 
-    again = Again(total=retries, status_forcelist=[503], backoff_factor=0.02)
+    retry = Again(total=retries, status_forcelist=[503], backoff_factor=0.02)
     headers = {} if connections else {"Connection": "close"}
-    http = PoolManager(maxsize=connections or 1, timeout=timeout, retries=again, headers=headers)
+    http = PoolManager(maxsize=connections or 1, timeout=timeout, retries=retry, headers=headers)
 
     def get() -> None:
-        answer = http.request("GET", url)
-        if answer.status >= 400:
-            raise ConnectionError(f"{url} answered {answer.status}")
+        response = http.request("GET", url)
+        if response.status >= 400:
+            raise ConnectionError(f"{url} answered {response.status}")
 
     return get
 
 
 class Shop:
-    """One process of it."""
+    """The state of one shop process."""
 
-    def __init__(self, said: argparse.Namespace) -> None:
-        self._said, self._ask = said, client(said)
+    def __init__(self, options: argparse.Namespace) -> None:
+        self._options = options
+        self._query = client(options)
         self._started = self._served = time.monotonic()
-        self._closed_at = 0.0  # when the circuit breaker lets a request through again
-        self._failures = 0  # in a row
-        self._in_all = 0
-        self._free = threading.Semaphore(said.threads)
+        self._closed_at = 0.0  # When the circuit breaker lets a request through again.
+        self._failures = 0  # Consecutive failures.
+        self._total_failures = 0
+        self._free_threads = threading.Semaphore(options.threads)
 
     def answers(self, path: str) -> bool:
-        """Whether the page of this path is a good one."""
-        said = self._said
-        with self._free:
-            time.sleep(said.takes)
-            ill, every = map(float, said.ill.split("/"))
-            if time.monotonic() - self._started < said.warms_up or time.time() % every < ill:
+        """Return whether the request for this path succeeds."""
+        options = self._options
+        with self._free_threads:
+            time.sleep(options.takes)
+            unhealthy_seconds, period = map(float, options.ill.split("/"))
+            if time.monotonic() - self._started < options.warms_up or time.time() % period < unhealthy_seconds:
                 return False
             return path == "/home" or self._cart()
 
     def _cart(self) -> bool:
-        said = self._said
+        options = self._options
         now = time.monotonic()
         if now < self._closed_at:
             return True
         try:
-            if said.never_reconnects and self._failures:
+            if options.never_reconnects and self._failures:
                 raise ConnectionError("the connection is closed")
-            self._ask()
-        except Exception:  # noqa: BLE001 - each library has its own
+            self._query()
+        except Exception:  # noqa: BLE001  # Each library raises its own errors.
             self._failures += 1
-            self._in_all += 1
-            if self._in_all == said.crashes:
+            self._total_failures += 1
+            if self._total_failures == options.crashes:
                 os._exit(1)
-            if said.breaker and self._failures >= said.breaker:
+            if options.breaker and self._failures >= options.breaker:
                 self._closed_at = time.monotonic() + BREAKER_OPEN
-                return self._failures > said.breaker
-            return now - self._served < said.fallback
-        self._failures, self._served = 0, time.monotonic()
+                return self._failures > options.breaker
+            return now - self._served < options.fallback
+        self._failures = 0
+        self._served = time.monotonic()
         return True
 
 
 def main() -> None:
-    """Serves until it is ended."""
-    said = options()
-    shop, body = Shop(said), b"o" * said.bytes
+    """Serve until the process is killed."""
+    options = parse_options()
+    shop = Shop(options)
+    body = b"o" * options.bytes
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -136,9 +142,9 @@ def main() -> None:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Quiet."""
+            """Suppress the request log."""
 
-    server = ThreadingHTTPServer(("127.0.0.1", said.port), Handler)
+    server = ThreadingHTTPServer(("127.0.0.1", options.port), Handler)
     server.daemon_threads = True
     server.serve_forever()
 

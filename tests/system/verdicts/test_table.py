@@ -1,4 +1,4 @@
-"""A part of the table, each service with its own peer, side by side. `make verdicts` plays the whole table twice."""
+"""Tests a part of the verdict table in parallel, each service with its own peer. `make verdicts` runs all of it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from tests.system.verdicts.entries import entries
-from tests.system.verdicts.runner import Played, play
+from tests.system.verdicts.runner import EntryResult, play
 
 CHOSEN = (
     "redis is down, the page does without",
@@ -22,7 +22,7 @@ CHOSEN = (
 
 
 @pytest.fixture(scope="module")
-def plays(require: Callable[[bool, str], None]) -> Iterator[Mapping[str, Future[Played]]]:
+def plays(require: Callable[[bool, str], None]) -> Iterator[Mapping[str, Future[EntryResult]]]:
     require(os.getuid() == 0, "root, for network namespaces")
     require(all(map(shutil.which, ("nginx", "redis-server"))), "nginx and redis")
     with ThreadPoolExecutor(len(CHOSEN)) as pool:
@@ -30,7 +30,8 @@ def plays(require: Callable[[bool, str], None]) -> Iterator[Mapping[str, Future[
 
 
 @pytest.mark.parametrize("name", CHOSEN)
-def test_the_verdict_is_right_and_tells_why(plays: Mapping[str, Future[Played]], name: str) -> None:
-    entry, played = entries()[name], plays[name].result()
+def test_the_verdict_is_right_and_explained(plays: Mapping[str, Future[EntryResult]], name: str) -> None:
+    entry = entries()[name]
+    played = plays[name].result()
     assert played.verdict in entry.right, played
-    assert not entry.untold(played.line), played.line
+    assert not entry.omissions(played.line), played.line

@@ -1,4 +1,4 @@
-"""Searches a real shop again and again, and compares with what is true: `python -m tests.system.weak_spots --help`."""
+"""Explore a real shop repeatedly, and compare the findings with its known weak spots."""
 
 from __future__ import annotations
 
@@ -12,26 +12,28 @@ from tests.system.weak_spots.shops import PAGES, mistakes, search, weak_spots
 
 
 def main() -> int:
-    """The exit code: 1 if a search has missed something, or found what is not there."""
+    """Return the exit code, which is 1 if an exploration missed a weak spot or reported a false one."""
     parser = argparse.ArgumentParser(prog="python -m tests.system.weak_spots", description=__doc__)
     parser.add_argument("builds", nargs="+", choices=("weak", "sound", "careless"))
     parser.add_argument("--pages", nargs="+", choices=tuple(PAGES), default=tuple(PAGES))
     parser.add_argument("--times", type=int, default=1, help="how often each is searched")
     parser.add_argument("--jobs", type=int, default=3, help="how many are searched side by side")
     parser.add_argument("--seconds", type=float, default=3600, help="the deadline; a search takes about 200")
-    said = parser.parse_args()
+    options = parser.parse_args()
 
-    def right(build: str) -> bool:
+    def explore_and_check(build: str) -> bool:
         with tempfile.TemporaryDirectory() as folder:
-            found = search(Path(folder), build, said.pages, said.seconds)
-        wrong = mistakes(found, build, said.pages)
-        true = weak_spots(build, said.pages)
-        head = f"{build}: {len(found.weak_spots & true)} of {len(true)} weak spots, {found.seconds:.0f} s"
-        print(f"{'WRONG' if wrong else 'right'}  {head}", found.reason, *wrong, sep="\n    ", flush=True)
-        return not wrong
+            findings = search(Path(folder), build, options.pages, options.seconds)
+        errors = mistakes(findings, build, options.pages)
+        expected = weak_spots(build, options.pages)
+        headline = (
+            f"{build}: {len(findings.weak_spots & expected)} of {len(expected)} weak spots, {findings.seconds:.0f} s"
+        )
+        print(f"{'WRONG' if errors else 'right'}  {headline}", findings.reason, *errors, sep="\n    ", flush=True)
+        return not errors
 
-    with ThreadPoolExecutor(said.jobs) as pool:
-        results = list(pool.map(right, said.builds * said.times))
+    with ThreadPoolExecutor(options.jobs) as pool:
+        results = list(pool.map(explore_and_check, options.builds * options.times))
     print(f"{sum(results)} of {len(results)} right")
     return int(not all(results))
 

@@ -1,11 +1,11 @@
-"""The services of a shop, one in each process: `python -m tests.system.weak_spots.services NAME PORT BUILD ADDRESSES`.
+"""The services of a shop, one per process: `python -m tests.system.weak_spots.services NAME PORT BUILD ADDRESSES`.
 
-They know nothing of the search. `shops.py` says what is true of each build:
+They know nothing of the exploration. `shops.py` lists the weak spots of each build:
 
-- `weak` needs its payments, one of two sources of prices, one of three indexes, and Redis or the sessions;
-- `sound` has a plain answer for all that fails;
-- `careless` is sound, but does not pass the header to `catalogue`, passes it shortened to `mail`, and answers 200 with
-  an error if the payments fail.
+- `weak` needs its payments, one of two sources of prices, one of three indexes, and Redis or the sessions.
+- `sound` has a fallback response for every failure.
+- `careless` is sound, but drops the baggage header to `catalogue`, truncates it for `mail`, and responds with 200 and
+  an error message if the payments fail.
 """
 
 from __future__ import annotations
@@ -22,38 +22,41 @@ from aiohttp import web
 
 from raftchaos.http_client import http_session
 
-PATIENCE = 0.8
-"""Seconds that a service waits for another."""
-TRIES = 3
-POOL = 200
-"""Connections of the front to all others together."""
+TIMEOUT_SECONDS = 0.8
+"""The time that a service waits for another."""
+MAX_ATTEMPTS = 3
+POOL_SIZE = 200
+"""The number of connections from the frontend to all other services together."""
 
 Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
 class Service:
-    """What one process needs to ask the others."""
+    """The HTTP client with which one service calls the others."""
 
     def __init__(self, build: str, addresses: dict[str, str]) -> None:
-        self.build, self.addresses = build, addresses
-        self.session = http_session(connector=aiohttp.TCPConnector(limit=POOL), timeout=aiohttp.ClientTimeout(PATIENCE))
+        self.build = build
+        self.addresses = addresses
+        self.session = http_session(
+            connector=aiohttp.TCPConnector(limit=POOL_SIZE), timeout=aiohttp.ClientTimeout(TIMEOUT_SECONDS)
+        )
 
-    def passed(self, request: web.Request, to: str) -> dict[str, str]:
-        """The headers that go on."""
+    def propagated_headers(self, request: web.Request, to: str) -> dict[str, str]:
+        """Return the headers to propagate to the named service."""
         baggage = request.headers.get("baggage")
         if baggage is None or (self.build, to) == ("careless", "catalogue"):
             return {}
         return {"baggage": baggage[:-3] if (self.build, to) == ("careless", "mail") else f"tenant=7,{baggage}"}
 
-    async def ask(self, request: web.Request, name: str, tries: int = 1) -> bool:
-        """Whether it answers. Errors are retried; timeouts are not."""
+    async def call(self, request: web.Request, name: str, tries: int = 1) -> bool:
+        """Return whether a call to the service succeeds. Errors are retried, but timeouts are not."""
         for _ in range(tries):
             try:
                 async with self.session.get(
-                    f"http://{self.addresses[name]}/", headers=self.passed(request, name)
-                ) as got:
-                    await got.read()
-                    if got.ok:
+                    f"http://{self.addresses[name]}/", headers=self.propagated_headers(request, name)
+                ) as response:
+                    await response.read()
+                    if response.ok:
                         return True
             except TimeoutError:
                 return False
@@ -62,14 +65,14 @@ class Service:
         return False
 
     async def any_of(self, request: web.Request, *names: str) -> bool:
-        """Each is the fallback of the one before."""
+        """Call each service as the fallback of the previous one, and return whether any succeeds."""
         for name in names:
-            if await self.ask(request, name):
+            if await self.call(request, name):
                 return True
         return False
 
-    def answer(self, good: bool) -> web.Response:
-        """What a customer gets."""
+    def respond(self, good: bool) -> web.Response:
+        """Return the response for a customer."""
         return web.json_response({"items": []}, status=200 if good or self.build != "weak" else 500)
 
 
@@ -79,37 +82,42 @@ def front(service: Service) -> dict[str, Handler]:
     pay = grpc.aio.insecure_channel(service.addresses["payments"]).unary_unary("/shop.Payments/Pay")
 
     async def product(request: web.Request) -> web.Response:
-        return service.answer(await service.any_of(request, "prices", "catalogue"))
+        return service.respond(await service.any_of(request, "prices", "catalogue"))
 
     async def search(request: web.Request) -> web.Response:
-        return service.answer(await service.any_of(request, "index-a", "index-b", "index-c"))
+        return service.respond(await service.any_of(request, "index-a", "index-b", "index-c"))
 
     async def cart(request: web.Request) -> web.Response:
-        url, headers = f"http://{service.addresses['cart']}/", service.passed(request, "cart")
+        url = f"http://{service.addresses['cart']}/"
+        headers = service.propagated_headers(request, "cart")
         try:
-            async with service.session.get(url, headers=headers, timeout=aiohttp.ClientTimeout(3 * PATIENCE)) as got:
-                return service.answer(got.ok)
+            async with service.session.get(
+                url, headers=headers, timeout=aiohttp.ClientTimeout(3 * TIMEOUT_SECONDS)
+            ) as response:
+                return service.respond(response.ok)
         except (TimeoutError, aiohttp.ClientError):
-            return service.answer(False)
+            return service.respond(False)
 
     async def checkout(request: web.Request) -> web.Response:
-        await asyncio.gather(service.ask(request, "stock", TRIES), service.ask(request, "mail"))
+        await asyncio.gather(service.call(request, "stock", MAX_ATTEMPTS), service.call(request, "mail"))
         try:
-            await pay(b"", metadata=tuple(service.passed(request, "payments").items()), timeout=PATIENCE)
+            await pay(
+                b"", metadata=tuple(service.propagated_headers(request, "payments").items()), timeout=TIMEOUT_SECONDS
+            )
         except grpc.aio.AioRpcError:
             if service.build == "careless":
                 return web.json_response({"error": "the payment has failed"})
-            return service.answer(False)
-        return service.answer(True)
+            return service.respond(False)
+        return service.respond(True)
 
     return {"/product/{id}": product, "/search": search, "/cart": cart, "/checkout": checkout}
 
 
 def stock(service: Service) -> dict[str, Handler]:
-    async def left(request: web.Request) -> web.Response:
-        return web.Response(status=200 if await service.ask(request, "warehouse", TRIES) else 502)
+    async def in_stock(request: web.Request) -> web.Response:
+        return web.Response(status=200 if await service.call(request, "warehouse", MAX_ATTEMPTS) else 502)
 
-    return {"/": left}
+    return {"/": in_stock}
 
 
 def cart(service: Service) -> dict[str, Handler]:
@@ -120,8 +128,8 @@ def cart(service: Service) -> dict[str, Handler]:
     cache = redis.asyncio.Redis(
         host=host,
         port=int(port),
-        socket_timeout=PATIENCE,
-        socket_connect_timeout=PATIENCE,
+        socket_timeout=TIMEOUT_SECONDS,
+        socket_connect_timeout=TIMEOUT_SECONDS,
         retry=redis.asyncio.retry.Retry(NoBackoff(), 0),
     )
 
@@ -129,7 +137,7 @@ def cart(service: Service) -> dict[str, Handler]:
         try:
             await cache.get("cart")
         except (redis.RedisError, OSError):
-            return web.Response(status=200 if await service.ask(request, "sessions") else 502)
+            return web.Response(status=200 if await service.call(request, "sessions") else 502)
         return web.Response()
 
     return {"/": items}
@@ -156,7 +164,7 @@ async def payments(port: int) -> None:
 
 
 async def serve(name: str, port: int, build: str, addresses: dict[str, str]) -> None:
-    """Until the process is ended."""
+    """Serve until the process is killed."""
     if name == "payments":
         await payments(port)
         return

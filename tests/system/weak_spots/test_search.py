@@ -1,4 +1,4 @@
-"""One search of a real shop, whose leader is killed. `make weak-spots` searches the whole shop twenty times."""
+"""Tests one exploration of a real shop whose leader is killed. `make weak-spots` runs twenty of the whole shop."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ from tests.system.weak_spots.shops import mistakes, search
 
 def test_all_weak_spots_are_found_and_nothing_else(tmp_path: Path) -> None:
     pages = "product/7", "checkout"
-    found = search(tmp_path, "weak", pages, seconds=180)
-    assert not mistakes(found, "weak", pages), found
+    findings = search(tmp_path, "weak", pages, seconds=180)
+    assert not mistakes(findings, "weak", pages), findings

@@ -1,7 +1,8 @@
-"""First on the path of a peer, this lets its analyst live `SPEED` times as fast: an hour is over in a minute.
+"""Make a peer's analyst run `SPEED` times as fast, so that an hour passes in a minute.
 
-Python imports it at the start of each process. It changes nothing but the analyst: its clocks run faster from now on,
-and the times in what main tells it are translated, so that a second of the world is a minute of its recording.
+With this folder first on the path, Python imports the module at the start of each process. It changes only the analyst:
+its clocks run faster, and the timestamps in messages from the main process are translated, so that one real second
+becomes one minute of the recording.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ import sys
 SPEED = 60.0
 
 
-def hasten() -> None:
-    """Replace the clocks of this process, and translate what it is told."""
+def accelerate() -> None:
+    """Replace the clocks of this process, and translate the timestamps that it receives."""
     from msgspec.structs import replace
 
     import raftchaos.clock
@@ -20,10 +21,11 @@ def hasten() -> None:
     from raftchaos.core.stats.traffic_bucket import TrafficBucket
 
     real = SystemClock()
-    wall, boot = real.wall(), real.boot()
+    wall = real.wall()
+    boot = real.boot()
 
     class FasterClock:
-        """The clocks of the analyst."""
+        """The analyst's accelerated clocks."""
 
         def wall(self) -> float:
             return wall + SPEED * (real.wall() - wall)
@@ -39,47 +41,52 @@ def hasten() -> None:
     from raftchaos.analytics.recording.faults import KnownFault
     from raftchaos.analytics.recording.store import ChaosAnalytics
 
-    def then(time: float) -> float:
+    def accelerated(time: float) -> float:
         return wall + SPEED * (time - wall)
 
     def translated(message: protocol.FromMain) -> protocol.FromMain:
         match message:
             case protocol.TrafficUpdate():
-                cell = TrafficBucket.decode(message.bucket)
-                return replace(message, bucket=replace(cell, at=int(then(cell.at)), step=cell.step).encode())
+                bucket = TrafficBucket.decode(message.bucket)
+                return replace(
+                    message, bucket=replace(bucket, at=int(accelerated(bucket.at)), step=bucket.step).encode()
+                )
             case protocol.FaultUpdate():
-                return replace(message, faults=tuple(map(moved, message.faults)))
+                return replace(message, faults=tuple(map(translated_fault, message.faults)))
             case protocol.ClusterEvent():
-                return replace(message, at=then(message.at))
+                return replace(message, at=accelerated(message.at))
             case protocol.Query():
                 return replace(message, deadline=boot + SPEED * (message.deadline - boot))
 
-    def moved(fault: KnownFault) -> KnownFault:
-        start = then(int(fault.start))  # as its first requests, of which only the second is known: a minute here
-        return replace(fault, start=start, end=None if fault.end is None else then(fault.end))
+    def translated_fault(fault: KnownFault) -> KnownFault:
+        # Round down like the fault's first requests, whose time is known only to the second, which is a minute here.
+        start = accelerated(int(fault.start))
+        return replace(fault, start=start, end=None if fault.end is None else accelerated(fault.end))
 
     record = ChaosAnalytics.record_reading
-    read: dict[frozenset[str], float] = {}  # when each kind of reading was taken last
+    last_reading_at: dict[frozenset[str], float] = {}  # When each kind of reading was last taken.
 
-    def kept(self: ChaosAnalytics, at: float, **values: float) -> None:
-        """A busy machine wakes the analyst late by some of its minutes: what is read now stands for those, too."""
+    def record_with_backfill(self: ChaosAnalytics, at: float, **values: float) -> None:
+        """Record a reading, and repeat it for the minutes that the analyst missed because the machine was busy."""
         kind = frozenset(values)
-        for missed in range(int(read.get(kind, at) // 60) + 1, int(at // 60)):
+        for missed in range(int(last_reading_at.get(kind, at) // 60) + 1, int(at // 60)):
             record(self, 60.0 * missed, **values)
-        read[kind] = at
+        last_reading_at[kind] = at
         record(self, at, **values)
 
-    ChaosAnalytics.record_reading = kept  # type: ignore[method-assign]
+    ChaosAnalytics.record_reading = record_with_backfill  # type: ignore[method-assign]
 
-    take = service.AnalystService.handle_message
-    service.AnalystService.handle_message = lambda self, message: take(self, translated(message))  # type: ignore[method-assign]
-    uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]  # a cell is as late as ever, and that is minutes here
+    handle_message = service.AnalystService.handle_message
+    service.AnalystService.handle_message = lambda self, message: handle_message(self, translated(message))  # type: ignore[method-assign]
+    # A bucket's real delay is unchanged, which amounts to minutes here.
+    uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]
     recording_store.MAX_DELAY_SECONDS = uptime.MAX_DELAY_SECONDS  # type: ignore[misc]
     loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
-    loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]  # a reading in each of its minutes
+    # Take a reading in each accelerated minute.
+    loop.HOST_SAMPLE_INTERVAL_SECONDS = SPEED / 3  # type: ignore[misc]
     service.CLOCK_JUMP_SECONDS *= SPEED  # type: ignore[misc]
     service.SAVE_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]
 
 
 if "raftchaos.analytics.analyst" in sys.orig_argv:
-    hasten()
+    accelerate()

@@ -1,4 +1,4 @@
-"""One cluster for all tests of this folder, which one process runs; each leaves it as it was."""
+"""The cluster that the tests of this folder share. One worker runs them, and each must restore its state."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from tests.support.real_kubernetes.pod_shop import PodShop
 
 @pytest.fixture(scope="session")
 def pods(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
-    """A whole Kubernetes with raftchaos on it: three voters, an observer on its node, two operators."""
+    """Provide a complete Kubernetes cluster with three voters, an observer on its node, and two operators."""
     require(not missing_pod_cluster_requirement(), missing_pod_cluster_requirement())
-    made = PodCluster(tmp_path_factory.mktemp("pods"))
+    cluster = PodCluster(tmp_path_factory.mktemp("pods"))
     try:
-        made.start()
-        made.install()
-        yield made
+        cluster.start()
+        cluster.install()
+        yield cluster
     finally:
-        made.end()
+        cluster.end()
 
 
 @pytest.fixture(scope="session")
 def shop(pods: PodCluster) -> PodShop:
-    """Two pods and their service, in a namespace that allows faults."""
-    made = PodShop(pods)
-    made.start()
-    return made
+    """Provide two pods and their service, in a namespace that allows faults."""
+    pod_shop = PodShop(pods)
+    pod_shop.start()
+    return pod_shop

@@ -1,4 +1,4 @@
-"""Faults on the calls that a pod makes over HTTPS, with the init container of docs/how-to/payment-provider.md."""
+"""Tests of faults on a pod's outgoing HTTPS calls, with the init container of docs/how-to/payment-provider.md."""
 
 from __future__ import annotations
 
@@ -29,52 +29,54 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 server = http.server.ThreadingHTTPServer(("", 8080), Handler)
 """
-CHARGES = f"""{SERVE}
+PROVIDER_PROGRAM = f"""{SERVE}
 Handler.status = lambda _: 200
 open("/tmp/own.pem", "w").write(os.environ["OWN"])
 context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
 context.load_cert_chain("/tmp/own.pem")
 server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
 server.serve_forever()"""
-ASKS = f"""{SERVE}
+CHECKOUT_PROGRAM = f"""{SERVE}
 import requests
 pool = requests.Session()
 Handler.status = lambda _: pool.get("https://{HOST}/charges", timeout=2).status_code
 server.serve_forever()"""
-"""Answers with the status of the provider, to which it keeps a connection."""
+"""A server that responds with the provider's status, and keeps its connection to the provider open."""
 
 
 def patch_of_the_guide() -> Json:
-    """With the programs of this machine, and the CA of our provider."""
+    """Return the guide's patch, adapted to this machine's programs and to the CA of the test's provider."""
     text = (ROOT / "docs" / "how-to" / "payment-provider.md").read_text()
-    patch: Json = yaml.safe_load(next(one for one in re.findall(r"```yaml\n(.*?)```", text, re.S) if "initC" in one))
+    patch: Json = yaml.safe_load(
+        next(block for block in re.findall(r"```yaml\n(.*?)```", text, re.S) if "initC" in block)
+    )
     spec = patch["spec"]["template"]["spec"]
     (init,) = spec["initContainers"]
     init["image"] = "localhost/host:1"
     init["env"] = [{"name": "PATH", "value": f"{sys.prefix}/bin"}, {"name": "PYTHONPATH", "value": str(ROOT)}]
     init["volumeMounts"] += [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in HOST_MOUNTS.items()]
-    init["volumeMounts"].append({"name": "public", "mountPath": "/etc/ssl/certs"})  # this image has no CAs
+    init["volumeMounts"].append({"name": "public", "mountPath": "/etc/ssl/certs"})  # This image has no CAs.
     spec["volumes"].append({"name": "public", "configMap": {"name": "public"}})
     return patch
 
 
 def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
-    key, certificate = (one.decode() for one in create_server_certificate([HOST]))
+    key, certificate = (pem.decode() for pem in create_server_certificate([HOST]))
     metadata = {"name": "public", "namespace": NAMESPACE}
     shop.apply(
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"ca-certificates.crt": certificate}}
     )
     shop.serve("provider", PROVIDER_ADDRESS, 443)
-    own = {"readinessProbe": None, "env": [{"name": "OWN", "value": key + certificate}]}
-    shop.deploy("provider", 1, container={**own, "command": [sys.executable, "-c", CHARGES]})
-    asks = {"name": "checkout", "readinessProbe": None, "command": [sys.executable, "-c", ASKS]}
-    shop.deploy("checkout", 1, container=asks, hostAliases=[{"ip": PROVIDER_ADDRESS, "hostnames": [HOST]}])
+    provider = {"readinessProbe": None, "env": [{"name": "OWN", "value": key + certificate}]}
+    shop.deploy("provider", 1, container={**provider, "command": [sys.executable, "-c", PROVIDER_PROGRAM]})
+    checkout = {"name": "checkout", "readinessProbe": None, "command": [sys.executable, "-c", CHECKOUT_PROGRAM]}
+    shop.deploy("checkout", 1, container=checkout, hostAliases=[{"ip": PROVIDER_ADDRESS, "hostnames": [HOST]}])
     step = {"name": "down", "scenario": "http_error", "durationSeconds": 60}
     step["parameters"] = {"calls": HOST, "statusCode": 503}
 
-    def preview(**mandate: object) -> str:
-        said = {"document": pod_experiment([step], **CHECKOUT), "mandate": mandate}
-        return json.dumps(shop.peer("POST", "/api/v1/tasks/preview", said))
+    def preview(**impersonation: object) -> str:
+        body = {"document": pod_experiment([step], **CHECKOUT), "mandate": impersonation}
+        return json.dumps(shop.peer("POST", "/api/v1/tasks/preview", body))
 
     try:
         refusal = f"does not trust a raftchaos certificate for {HOST}"
@@ -82,14 +84,15 @@ def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
         pods.kubectl("-n", NAMESPACE, "patch", "deployment", "checkout", "--patch", json.dumps(patch_of_the_guide()))
         wait_until(lambda: list(shop.served("checkout").values()) == [True], 120, "it reaches the provider", 0.5)
         (pod,) = shop.pods("checkout").values()
-        assert shop.run(pod, "ls", "/raftchaos").split() == ["ca-certificates.crt", "cacerts"]  # and no key
+        # The pod gets no private key.
+        assert shop.run(pod, "ls", "/raftchaos").split() == ["ca-certificates.crt", "cacerts"]
         assert f"bob may not create ChaosOrchestrations in the namespace {NAMESPACE}" in preview(user="bob")
 
         task = shop.begin(step, **CHECKOUT)
         wait_until(lambda: shop.ask(pod)[0] == 503, 10, "its kept connection is closed", 0.2)
-        listed = json.loads(pods.peer("fault", "list", "-o", "json"))  # as a voter's pod shows it
+        listed = json.loads(pods.peer("fault", "list", "-o", "json"))  # The command runs in a voter's pod.
         target = f"proxy:{pod['metadata']['name']}.{NAMESPACE}:{HOST}"
-        assert ([one["target"] for one in listed["faults"]], listed["silent"]) == ([target], {})
+        assert ([fault["target"] for fault in listed["faults"]], listed["silent"]) == ([target], {})
         (effect,) = shop.end(task)["steps"][0]["effects"]
         assert (effect["touched"] > 0, effect["closed_before"], "escaped" in effect) == (True, 1, False)
         assert shop.ask(pod)[0] == 200

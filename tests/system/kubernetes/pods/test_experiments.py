@@ -1,4 +1,4 @@
-"""Experiments on a whole Kubernetes, from `kubectl apply` to their end, with three real voters."""
+"""Tests of experiments on a complete Kubernetes cluster with three real voters, from `kubectl apply` to the end."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WATCH = """
 exec 3< <(kubectl -n shop get chaos --watch --no-headers --request-timeout=170s 2> /dev/null)
 while read -ru 3 line; do echo "$line"; case $line in *passed*|*failed*|*inconclusive*|*observed*) break;; esac; done
 """
-"""Ends with the experiment."""
+"""A script that prints the experiment's status lines until it has a verdict."""
 
 
 def phase(pods: PodCluster, name: str) -> str:
@@ -29,19 +29,20 @@ def phase(pods: PodCluster, name: str) -> str:
 
 def test_the_first_experiment_of_the_guide(pods: PodCluster, shop: PodShop) -> None:
     pods.kubectl("apply", "-f", str(ROOT / "examples" / "kubernetes.yaml"))
-    seen = pods.run("bash", "-c", WATCH).splitlines()
-    phases = [line.split()[1] for line in seen if len(line.split()) > 2]
-    assert list(dict.fromkeys(phases))[-3:] == ["Running", "Recovering", "Completed"], seen
+    lines = pods.run("bash", "-c", WATCH).splitlines()
+    phases = [line.split()[1] for line in lines if len(line.split()) > 2]
+    assert list(dict.fromkeys(phases))[-3:] == ["Running", "Recovering", "Completed"], lines
     header, row = pods.kubectl("-n", "shop", "get", "chaos").splitlines()
     assert header.split() == ["NAME", "PHASE", "STEP", "OF", "%", "VERDICT", "AGE"]
     assert row.split()[:5] == ["one-pod-cut-off", "Completed", "1", "1", "100"]
-    assert row.split()[5] in ("passed", "inconclusive", "failed")  # by how fast Kubernetes notices the pod here
+    # The verdict depends on how fast Kubernetes notices the pod here.
+    assert row.split()[5] in ("passed", "inconclusive", "failed")
     assert "How long the faults last" in pods.kubectl("explain", "chaos.spec.steps.durationSeconds")
     pods.kubectl("-n", "shop", "delete", "chaos", "--all", "--timeout=30s")
     shop.wait_served("web", 2)
 
 
-def test_nothing_is_lost_or_run_twice_whoever_is_killed_in_any_phase(pods: PodCluster, shop: PodShop) -> None:
+def test_nothing_is_lost_or_run_twice_when_components_die_in_any_phase(pods: PodCluster, shop: PodShop) -> None:
     apply_partition(pods, "recovering", seconds=2, steadyState=[STEADY])
     apply_partition(pods, "running", seconds=600)
     apply_partition(pods, "deleted", seconds=600)
@@ -60,9 +61,14 @@ def test_nothing_is_lost_or_run_twice_whoever_is_killed_in_any_phase(pods: PodCl
     pods.wait_ready()
     pods.kubectl("wait", "chaos/recovering", "chaos/applied", "--for=condition=Complete", "--timeout=2m")
     pods.kubectl("wait", "chaos/deleted", "--for=delete", "--timeout=60s")
-    assert phase(pods, "running") in ("Running", "Failed")  # a node that is too slow for its lease loses its run
+    # A node that renews its lease too late loses its run.
+    assert phase(pods, "running") in ("Running", "Failed")
     tasks = json.loads(pods.peer("task", "list", "-o", "json"))["tasks"]
-    now = {one["metadata"]["uid"] for one in pods.read("chaos")["items"]}
-    assert sorted(task["name"] for task in tasks if task["id"][-36:] in now) == ["applied", "recovering", "running"]
+    current_uids = {resource["metadata"]["uid"] for resource in pods.read("chaos")["items"]}
+    assert sorted(task["name"] for task in tasks if task["id"][-36:] in current_uids) == [
+        "applied",
+        "recovering",
+        "running",
+    ]
     pods.kubectl("delete", "chaos", "--all", "--timeout=60s")
     assert shop.peer("GET", "/api/v1/faults/active")["faults"] == []

@@ -1,4 +1,4 @@
-"""Faults in pods, measured by their clients: the chosen pod feels them, and the others do not."""
+"""Tests of faults in pods, measured by their clients: only the chosen pod is affected."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def test_a_pod_answers_with_errors_and_knows_nothing_of_it(shop: PodShop) -> Non
     for name, pod in shop.pods("web").items():
         assert shop.ask(pod)[0] == (503 if f"{NAMESPACE}/{name}" == chosen else 200)
     during = [(name, shop.connected(pod)) for name, pod in shop.pods("web").items()]
-    ended = shop.end(task)
+    final_view = shop.end(task)
     assert {shop.ask(pod) for pod in shop.pods("web").values()} == {(200, f"{name}\n") for name in shop.pods("web")}
-    assert all(effect["touched"] for effect in ended["steps"][0]["effects"])
-    for name, connection in (*before, *during):  # those that were open go on
+    assert all(effect["touched"] for effect in final_view["steps"][0]["effects"])
+    for name, connection in (*before, *during):  # Connections that were already open keep working.
         connection.request("GET", "/index.html")
         assert connection.getresponse().read().decode() == f"{name}\n"
         connection.close()
@@ -40,17 +40,17 @@ def test_the_pod_of_a_voter_is_healthy(pods: PodCluster) -> None:
 
 
 def test_a_dry_run_shows_the_pods(shop: PodShop) -> None:
-    everybody = {"targetServices": [{"name": "web", "percent": 100}]}
-    shown = shop.peer("POST", "/api/v1/tasks/preview", {"document": pod_experiment([step("partition")], **everybody)})
-    assert shown["accepted"], shown
-    assert sorted(shown["steps"][0]["pods"]) == sorted(f"{NAMESPACE}/{name}" for name in shop.pods("web"))
+    all_pods = {"targetServices": [{"name": "web", "percent": 100}]}
+    preview = shop.peer("POST", "/api/v1/tasks/preview", {"document": pod_experiment([step("partition")], **all_pods)})
+    assert preview["accepted"], preview
+    assert sorted(preview["steps"][0]["pods"]) == sorted(f"{NAMESPACE}/{name}" for name in shop.pods("web"))
 
 
-def test_who_may_not_experiment_in_a_namespace_reaches_no_pod_there(shop: PodShop) -> None:
-    def preview(**mandate: object) -> Json:
-        said = {"document": pod_experiment([step("partition")]), "mandate": mandate}
-        found: Json = shop.peer("POST", "/api/v1/tasks/preview", said)
-        return found
+def test_a_user_without_rights_in_a_namespace_reaches_no_pod_there(shop: PodShop) -> None:
+    def preview(**impersonation: object) -> Json:
+        body = {"document": pod_experiment([step("partition")]), "mandate": impersonation}
+        response: Json = shop.peer("POST", "/api/v1/tasks/preview", body)
+        return response
 
     assert preview(user="ann", groups=["system:masters"])["accepted"]
     refused = preview(user="bob")
@@ -63,23 +63,23 @@ def test_one_pod_does_not_answer_while_the_fault_is_on(shop: PodShop, scenario: 
     task = shop.submit(step(scenario))
     chosen = shop.wait_on(task)
     assert shop.served("web") == {name: f"{NAMESPACE}/{name}" != chosen for name in shop.pods("web")}
-    ended = shop.end(task)
+    final_view = shop.end(task)
     shop.wait_served("web", 2)
-    assert ended["steps"][0]["effects"][0]["touched"] > 0
+    assert final_view["steps"][0]["effects"][0]["touched"] > 0
 
 
 def test_pods_are_chosen_by_their_name_and_by_their_node(shop: PodShop, pods: PodCluster) -> None:
     name = f"{NAMESPACE}/{max(shop.pods('web'))}"
-    (node,) = (one["metadata"]["name"] for one in pods.read("nodes")["items"])
+    (node,) = (node["metadata"]["name"] for node in pods.read("nodes")["items"])
 
     def preview(**target: object) -> Json:
-        wanted = pod_experiment([step("partition")], targetPods=target)
-        found: Json = shop.peer("POST", "/api/v1/tasks/preview", {"document": wanted})
-        return found
+        document = pod_experiment([step("partition")], targetPods=target)
+        response: Json = shop.peer("POST", "/api/v1/tasks/preview", {"document": document})
+        return response
 
     assert preview(names=[name.partition("/")[2]])["steps"][0]["pods"] == [name]
-    there = preview(selector={"app": "web"}, nodeSelector={"kubernetes.io/hostname": node}, percent=100)
-    assert len(there["steps"][0]["pods"]) == 2
+    on_node = preview(selector={"app": "web"}, nodeSelector={"kubernetes.io/hostname": node}, percent=100)
+    assert len(on_node["steps"][0]["pods"]) == 2
     with pytest.raises(ApiError, match="no node of Kubernetes has the labels zone=eu-9"):
         shop.submit(step("partition"), targetPods={"selector": {"app": "web"}, "nodeSelector": {"zone": "eu-9"}})
 
@@ -95,43 +95,45 @@ def test_one_of_the_containers_of_a_pod_does_not_answer(shop: PodShop) -> None:
     assert shop.answers(pod, 8081)
 
 
-def test_a_pod_that_is_deleted_amid_a_fault_leaves_a_whole_run(shop: PodShop, pods: PodCluster) -> None:
+def test_a_run_completes_if_its_pod_is_deleted_during_the_fault(shop: PodShop, pods: PodCluster) -> None:
     task = shop.submit(step("partition", 8))
     chosen = shop.wait_on(task)
     shop.served("web")
     pods.kubectl("-n", NAMESPACE, "delete", "pod", chosen.partition("/")[2], "--grace-period=0", "--force")
-    ended = shop.wait_ended(task)
-    assert (ended["status"], ended["steps"][0]["effects"][0]["touched"] > 0) == ("completed", True), ended
+    final_view = shop.wait_ended(task)
+    assert (final_view["status"], final_view["steps"][0]["effects"][0]["touched"] > 0) == ("completed", True), (
+        final_view
+    )
     shop.wait_served("web", 2)
 
 
-def test_what_takes_the_place_of_a_deleted_pod_gets_its_fault(shop: PodShop, pods: PodCluster) -> None:
+def test_the_replacement_of_a_deleted_pod_gets_its_fault(shop: PodShop, pods: PodCluster) -> None:
     task = shop.submit(step("partition"), retarget="replacements", targetPods={"selector": {"app": "web"}})
     first = shop.wait_on(task)
 
-    def next_one() -> str:
-        found = shop.task(task)["steps"][0]
-        on = found["pods"] != [first] and any(run["status"] == "active" for run in found["runs"])
-        return str(found["pods"][0]) if on else ""
+    def replacement_pod() -> str:
+        step_view = shop.task(task)["steps"][0]
+        is_active = step_view["pods"] != [first] and any(run["status"] == "active" for run in step_view["runs"])
+        return str(step_view["pods"][0]) if is_active else ""
 
     pods.kubectl("-n", NAMESPACE, "delete", "pod", first.partition("/")[2], "--grace-period=0", "--force")
-    chosen = wait_until(next_one, 60, "the fault is on in another pod", 0.2)
+    chosen = wait_until(replacement_pod, 60, "the fault is on in another pod", 0.2)
     assert shop.served("web")[chosen.partition("/")[2]] is False
     wait_until(lambda: [*shop.served("web").values()].count(True) == 1, 60, "the others answer", 0.3)
-    ended = shop.end(task)
-    assert ended["steps"][0]["effects"][0]["touched"] > 0
+    final_view = shop.end(task)
+    assert final_view["steps"][0]["effects"][0]["touched"] > 0
     shop.wait_served("web", 2)
 
 
 def test_a_killed_container_starts_again(shop: PodShop) -> None:
     before = shop.restarts("web")
-    ended = shop.wait_ended(shop.submit(step("process_kill")))
-    assert ended["status"] == "completed", ended
+    final_view = shop.wait_ended(shop.submit(step("process_kill")))
+    assert final_view["status"] == "completed", final_view
     wait_until(lambda: shop.restarts("web") == before + 1, 30, "the container was started again", 0.3)
     shop.wait_served("web", 2)
 
 
-def test_a_pod_may_have_no_faults_and_many_pods_not_more_than_are_allowed(shop: PodShop, pods: PodCluster) -> None:
+def test_pods_can_opt_out_and_max_pods_is_enforced(shop: PodShop, pods: PodCluster) -> None:
     annotate = ("-n", NAMESPACE, "annotate", "pod", "-l", "app=web")
     pods.kubectl(*annotate, "raftchaos.io/chaos=disabled")
     with pytest.raises(ApiError, match="no pod of shop/app=web allows faults"):
@@ -144,17 +146,17 @@ def test_a_pod_may_have_no_faults_and_many_pods_not_more_than_are_allowed(shop: 
 def test_a_pod_in_the_network_of_its_node_has_no_faults_of_the_network(shop: PodShop) -> None:
     shop.deploy("host", 1, hostNetwork=True)
     shop.wait_served("host", 1)
-    there = {"targetPods": {"selector": {"app": "host"}}}
+    targets = {"targetPods": {"selector": {"app": "host"}}}
     with pytest.raises(ApiError, match="uses the network of its node"):
-        shop.submit(step("partition"), **there)
-    task = shop.submit(step("process_pause"), **there)
+        shop.submit(step("partition"), **targets)
+    task = shop.submit(step("process_pause"), **targets)
     shop.wait_on(task)
     assert list(shop.served("host").values()) == [False]
     shop.end(task)
     shop.wait_served("host", 1)
 
 
-def test_an_applied_experiment_means_the_pods_of_its_namespace(shop: PodShop, pods: PodCluster) -> None:
+def test_an_applied_experiment_targets_the_pods_of_its_namespace(shop: PodShop, pods: PodCluster) -> None:
     pods.kubectl("apply", "-f", "-", given=json.dumps(pod_experiment([step("partition")])))
     pods.kubectl("-n", NAMESPACE, "wait", "chaos/pods", "--for=jsonpath={.status.phase}=Running", "--timeout=30s")
     wait_until(lambda: list(shop.served("web").values()).count(False) == 1, 20, "a pod is cut off", 0.2)
@@ -166,28 +168,28 @@ MEBI = 1024 * 1024
 
 
 @pytest.fixture(scope="module")
-def small(shop: PodShop) -> Json:
-    """A pod with a fifth of a CPU and 96 MiB of memory."""
+def small_pod(shop: PodShop) -> Json:
+    """Provide a pod with a fifth of a CPU and 96 MiB of memory."""
     shop.deploy("small", 1, {"cpu": "200m", "memory": "96Mi"})
     shop.wait_served("small", 1)
     return next(iter(shop.pods("small").values()))
 
 
-def test_a_load_burns_the_cpu_time_of_a_pod(shop: PodShop, small: Json) -> None:
+def test_a_stressor_burns_the_cpu_time_of_a_pod(shop: PodShop, small_pod: Json) -> None:
     def throttled() -> int:
-        words = (shop.group(small, "cpu") / "cpu.stat").read_text().split()
-        return int(words[words.index("nr_throttled") + 1])
+        fields = (shop.group(small_pod, "cpu") / "cpu.stat").read_text().split()
+        return int(fields[fields.index("nr_throttled") + 1])
 
     before = throttled()
     task = shop.begin(step("cpu_load"), targetPods={"selector": {"app": "small"}})
     wait_until(lambda: throttled() > before + 5, 30, "the pod has used up its time", 0.2)
-    ended = shop.end(task)
-    assert ended["steps"][0]["effects"][0]["touched"] > 0
+    final_view = shop.end(task)
+    assert final_view["steps"][0]["effects"][0]["touched"] > 0
 
 
-def test_a_load_holds_the_memory_of_a_pod(shop: PodShop, small: Json) -> None:
+def test_a_stressor_holds_the_memory_of_a_pod(shop: PodShop, small_pod: Json) -> None:
     def used() -> int:
-        return int((shop.group(small, "memory") / "memory.usage_in_bytes").read_text())
+        return int((shop.group(small_pod, "memory") / "memory.usage_in_bytes").read_text())
 
     before = used()
     task = shop.begin(step("memory_pressure", percent=80), targetPods={"selector": {"app": "small"}})
@@ -197,21 +199,21 @@ def test_a_load_holds_the_memory_of_a_pod(shop: PodShop, small: Json) -> None:
     assert shop.restarts("small") == 0
 
 
-def test_a_load_ends_with_its_container(shop: PodShop, small: Json) -> None:
+def test_a_stressor_ends_with_its_container(shop: PodShop, small_pod: Json) -> None:
     task = shop.begin(step("cpu_load", 8), targetPods={"selector": {"app": "small"}})
-    shop.kill(small)
+    shop.kill(small_pod)
     wait_until(lambda: shop.restarts("small") == 1, 30, "the container was started again", 0.2)
     assert shop.wait_ended(task)["status"] == "completed"
     shop.wait_served("small", 1)
 
 
-def test_a_load_fills_the_volume_of_a_pod(shop: PodShop) -> None:
+def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     def filled() -> int:
         return max(int(shop.run(pod, "du", "-sm", "/tmp").split()[0]) for pod in shop.pods("web").values())
 
-    before = filled()  # the checkout is mounted at its own path, which may be there
+    before = filled()  # The checkout is mounted at its own path, which may be below /tmp.
     fill = step("disk_fill", path="/tmp", bytes=64 * MEBI)
-    with pytest.raises(ApiError, match="which holds /"):  # the node's own disk
+    with pytest.raises(ApiError, match="which holds /"):  # The volume is on the node's own disk.
         shop.submit(fill)
     task = shop.begin(fill, safety={"disarm": ["selfHarm"]}, targetPods={"selector": {"app": "web"}})
     wait_until(lambda: filled() >= before + 63, 30, "the volume is filled", 0.2)
@@ -221,29 +223,30 @@ def test_a_load_fills_the_volume_of_a_pod(shop: PodShop) -> None:
 
 def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
     before = set(shop.pods("web"))
-    run = "raftchaos scenario show pod-deleted | raftchaos run - --wait -o json || true"  # with any verdict
-    ended = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))
+    # Any verdict is acceptable.
+    run = "raftchaos scenario show pod-deleted | raftchaos run - --wait -o json || true"
+    final_view = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))
     shop.wait_served("web", 2)
-    assert len(before - set(shop.pods("web"))) == 1, ended
+    assert len(before - set(shop.pods("web"))) == 1, final_view
 
 
 def test_a_deleted_pod_is_replaced(shop: PodShop) -> None:
     before = set(shop.pods("web"))
-    ended = shop.wait_ended(shop.submit(step("pod_kill", graceSeconds=0)))
-    assert (ended["status"], ended["steps"][0]["effects"][0]["touched"]) == ("completed", 1)
+    final_view = shop.wait_ended(shop.submit(step("pod_kill", graceSeconds=0)))
+    assert (final_view["status"], final_view["steps"][0]["effects"][0]["touched"]) == ("completed", 1)
     shop.wait_served("web", 2)
     assert len(before & set(shop.pods("web"))) == 1
 
 
 def test_pods_are_deleted_again_and_again(shop: PodShop) -> None:
-    seen = set(shop.pods("web"))
+    pod_names = set(shop.pods("web"))
     task = shop.submit(step("pod_kill", graceSeconds=0, every={"seconds": 1}))
 
-    def four() -> bool:
-        seen.update(shop.pods("web"))
-        return len(seen) >= 4
+    def has_seen_four_pods() -> bool:
+        pod_names.update(shop.pods("web"))
+        return len(pod_names) >= 4
 
-    wait_until(four, 60, "two pods were replaced", 0.2)
+    wait_until(has_seen_four_pods, 60, "two pods were replaced", 0.2)
     shop.end(task)
     shop.wait_served("web", 2)
 
@@ -259,18 +262,18 @@ def test_a_pod_fails_and_runs_again(shop: PodShop) -> None:
 
 
 def test_too_few_ready_pods_end_an_experiment(shop: PodShop) -> None:
-    asked = {"namespace": NAMESPACE, "selector": {"app": "web"}}
-    two = {
+    parameters = {"namespace": NAMESPACE, "selector": {"app": "web"}}
+    probe = {
         "name": "two",
         "type": "kubernetes",
-        "parameters": asked,
+        "parameters": parameters,
         "expect": {"readyAtLeast": 2},
         "during": ["chaos"],
         "timeoutSeconds": 10,
     }
-    ended = shop.wait_ended(shop.submit(step("pod_failure"), steadyState=[two]))
-    assert ended["status"] == "aborted"
-    assert "found 1 ready pods, expected at least 2" in ended["reason"]
+    final_view = shop.wait_ended(shop.submit(step("pod_failure"), steadyState=[probe]))
+    assert final_view["status"] == "aborted"
+    assert "found 1 ready pods, expected at least 2" in final_view["reason"]
     shop.wait_served("web", 2)
 
 
@@ -281,25 +284,26 @@ def test_a_deployment_has_fewer_pods(shop: PodShop) -> None:
     shop.wait_served("web", 2)
 
 
-def test_what_a_lost_node_has_changed_is_changed_back(shop: PodShop, pods: PodCluster) -> None:
+def test_the_changes_of_a_lost_node_are_reverted(shop: PodShop, pods: PodCluster) -> None:
     task = shop.submit(step("scale", replicas=0))
     shop.wait_on(task)
     (note,) = pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
     shop.end(task)
     shop.wait_served("web", 2)
     assert not pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
-    pods.kubectl("-n", NAMESPACE, "scale", "deployment/web", "--replicas=0")  # as if its node were lost amid the fault
+    # Simulate a node that was lost during the fault.
+    pods.kubectl("-n", NAMESPACE, "scale", "deployment/web", "--replicas=0")
     for name, data in {"a-stranger": {"step": "{}"}, "left": note["data"]}.items():
         metadata = {"name": name, "namespace": "raftchaos-nodes", "labels": {"raftchaos.io/undo": "gone"}}
         shop.apply({**note, "metadata": metadata, "data": data})
     shop.wait_served("web", 2)
-    (left,) = pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
-    assert left["metadata"]["name"] == "a-stranger", "it is not removed: a person looks at it"
+    (remaining,) = pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
+    assert remaining["metadata"]["name"] == "a-stranger", "it is not removed: a person looks at it"
     pods.kubectl("-n", "raftchaos-nodes", "delete", "configmap", "a-stranger")
 
 
-def test_a_node_that_agrees_loses_its_pods(shop: PodShop, pods: PodCluster) -> None:
-    (node,) = (one["metadata"]["name"] for one in pods.read("nodes")["items"])
+def test_a_node_that_opts_in_is_drained(shop: PodShop, pods: PodCluster) -> None:
+    (node,) = (item["metadata"]["name"] for item in pods.read("nodes")["items"])
     targets = {"targetPods": {"selector": {"app": "web"}}}
     pods.kubectl("annotate", "node", node, "raftchaos.io/chaos-")
     with pytest.raises(ApiError, match="does not allow faults"):

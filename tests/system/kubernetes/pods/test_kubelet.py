@@ -1,4 +1,4 @@
-"""Slow pods stay in their service: a verdict is about callers that wait, not about callers that are refused."""
+"""Tests that slow pods stay in their service, so that a verdict reflects callers that wait and are not refused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from tests.support.real_kubernetes.pod_shop import PodShop
 
 pytestmark = pytest.mark.timeout(400, func_only=True)
 
-PAYMENTS, FRONT = "10.96.0.40", "10.96.0.41"
+PAYMENTS = "10.96.0.40"
+FRONT = "10.96.0.41"
 
 _FRONT: Final = f"""
 import http.server, urllib.request
@@ -33,11 +34,11 @@ http.server.ThreadingHTTPServer(("", 8080), Front).serve_forever()
 
 @pytest.fixture(scope="module")
 def payments(shop: PodShop) -> str:
-    """Two pods that take payments, and a front that asks them."""
-    alive = {"livenessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}
-    shop.deploy("payments", 2, container=alive)
-    asking = {"command": ["python3", "-c", _FRONT], "readinessProbe": {"tcpSocket": {"port": 8080}}}
-    shop.deploy("front", 1, container=asking)
+    """Deploy two payment pods and a frontend that calls them."""
+    liveness = {"livenessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}
+    shop.deploy("payments", 2, container=liveness)
+    frontend = {"command": ["python3", "-c", _FRONT], "readinessProbe": {"tcpSocket": {"port": 8080}}}
+    shop.deploy("front", 1, container=frontend)
     for name, address in (("payments", PAYMENTS), ("front", FRONT)):
         shop.serve(name, address)
     shop.wait_served("payments", 2)
@@ -45,33 +46,33 @@ def payments(shop: PodShop) -> str:
     return "payments"
 
 
-def slow(shop: PodShop, payments: str, milliseconds: int, page: str, patience: float) -> Json:
-    """What comes of an experiment in which all payments take this long, and somebody asks for a page of the front."""
-    asked = {"url": f"http://{FRONT}{page}"}
-    up = {"name": "up", "type": "http", "parameters": asked, "timeoutSeconds": patience, "intervalSeconds": 1}
+def run_slow_payments(shop: PodShop, payments: str, milliseconds: int, page: str, timeout: float) -> Json:
+    """Run an experiment that delays all payments while a probe requests a page of the frontend."""
+    parameters = {"url": f"http://{FRONT}{page}"}
+    probe = {"name": "up", "type": "http", "parameters": parameters, "timeoutSeconds": timeout, "intervalSeconds": 1}
     return shop.wait_ended(
         shop.submit(
             {"name": "slow", "scenario": "latency", "durationSeconds": 25, "parameters": {"latencyMs": milliseconds}},
             targetServices=[{"name": payments, "percent": 100}],
-            steadyState=[up],
+            steadyState=[probe],
         ),
         180,
     )
 
 
 def test_a_caller_that_waits_long_enough_passes(shop: PodShop, payments: str) -> None:
-    ended = slow(shop, payments, 2500, "/checkout", 10)
+    ended = run_slow_payments(shop, payments, 2500, "/checkout", 10)
     assert ended["verdict"] == "passed", ended
     assert "not_ready_ms" not in ended["steps"][0]["effects"][0], ended
     assert shop.restarts(payments) == 0
 
 
-def test_one_that_waits_without_end_fails(shop: PodShop, payments: str) -> None:
-    ended = slow(shop, payments, 15_000, "/home", 2)
+def test_a_caller_without_a_timeout_fails(shop: PodShop, payments: str) -> None:
+    ended = run_slow_payments(shop, payments, 15_000, "/home", 2)
     assert ended["verdict"] == "failed", ended
 
 
-def test_who_has_the_address_of_the_kubelet_feels_the_fault(shop: PodShop, payments: str) -> None:
+def test_a_client_with_the_address_of_the_kubelet_is_affected(shop: PodShop, payments: str) -> None:
     step = {"name": "slow", "scenario": "latency", "durationSeconds": 60, "parameters": {"latencyMs": 2500}}
     task = shop.begin(step, targetServices=[{"name": payments, "percent": 100}])
     assert list(shop.served(payments).values()) == [False, False], "they do not answer within 2 s"

@@ -1,4 +1,4 @@
-"""A real Prometheus in the cluster, with the configuration that is shipped for it."""
+"""Tests with a real Prometheus in the Kubernetes cluster, which uses the shipped configuration."""
 
 from __future__ import annotations
 
@@ -22,14 +22,15 @@ from tests.system.dashboards.scraping import SHIPPED
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
 VALUES = {"$__rate_interval": "10s", "$__range": "60s", "$job": ".+", "$instance": ".+"}
-"""All is chosen in every variable of the dashboard."""
+"""The dashboard's variables, with "All" selected in each."""
 
 
 class Prometheus:
-    """Runs on the node."""
+    """A Prometheus server that runs on the Kubernetes node."""
 
     def __init__(self, pods: PodCluster) -> None:
-        self._pods, folder = pods, pods.root / "prometheus"
+        self._pods = pods
+        folder = pods.root / "prometheus"
         folder.mkdir()
         pods.wait_ready()
         settings = yaml.safe_load((SHIPPED / "raftchaos-kubernetes.yml").read_text())
@@ -37,39 +38,41 @@ class Prometheus:
         settings["rule_files"] = [str(SHIPPED / "rules" / "*.yml")]
         del settings["alerting"]
         for job in settings["scrape_configs"]:
-            (found,) = job.pop("kubernetes_sd_configs")
-            job["static_configs"] = [target for name in found["namespaces"]["names"] for target in _ports(pods, name)]
+            (discovery,) = job.pop("kubernetes_sd_configs")
+            job["static_configs"] = [
+                target for name in discovery["namespaces"]["names"] for target in _discovered_targets(pods, name)
+            ]
         peers = settings["scrape_configs"][0]
         peers["tls_config"]["ca_file"] = _file(folder / "ca.pem", pods.peer("ca", "show", "--pem"))
         token = pods.peer("token", "create", "prometheus", "--role", "viewer").partition("@")[0]
         peers["authorization"]["credentials_file"] = _file(folder / "token", token)
         config = _file(folder / "prometheus.yml", yaml.safe_dump(settings))
-        words = f"prometheus --config.file={config} --storage.tsdb.path={folder}/data"
-        self._pid = pods.run("bash", "-c", f"setsid {words} > {folder}/log 2>&1 < /dev/null & echo $!").strip()
+        command = f"prometheus --config.file={config} --storage.tsdb.path={folder}/data"
+        self._pid = pods.run("bash", "-c", f"setsid {command} > {folder}/log 2>&1 < /dev/null & echo $!").strip()
 
     def query(self, expression: str) -> list[Any]:
-        """What it answers now; nothing while it starts."""
+        """Return the current result of an expression, or an empty list while the server starts."""
         query = ("curl", "-sG", "--data-urlencode", f"query={expression}", "http://127.0.0.1:9090/api/v1/query")
-        answer = self._pods.run("bash", "-c", '"$@" || true', "-", *query)
-        found: list[Any] = json.loads(answer)["data"]["result"] if answer.startswith("{") else []
-        return found
+        body = self._pods.run("bash", "-c", '"$@" || true', "-", *query)
+        results: list[Any] = json.loads(body)["data"]["result"] if body.startswith("{") else []
+        return results
 
     def close(self) -> None:
         self._pods.run("kill", "-9", self._pid)
 
 
-def _ports(pods: PodCluster, namespace: str) -> Iterator[Json]:
-    """What Prometheus finds in a namespace, in its own words. Debian's cannot ask Kubernetes itself."""
+def _discovered_targets(pods: PodCluster, namespace: str) -> Iterator[Json]:
+    """Yield the targets that service discovery would find in a namespace. Debian's Prometheus lacks that feature."""
     for pod in pods.read("pods", "-n", namespace)["items"]:
         metadata = pod["metadata"]
-        about = {
+        pod_labels = {
             "namespace": namespace,
             "pod_name": metadata["name"],
             "pod_controller_kind": metadata["ownerReferences"][0]["kind"],
             "pod_label_app_kubernetes_io_name": metadata["labels"]["app.kubernetes.io/name"],
         }
         for port in pod["spec"]["containers"][0].get("ports", ()):
-            labels = {**about, "pod_container_port_name": port["name"]}
+            labels = {**pod_labels, "pod_container_port_name": port["name"]}
             yield {
                 "targets": [f"{pod['status']['podIP']}:{port['containerPort']}"],
                 "labels": {f"__meta_kubernetes_{name}": value for name, value in labels.items()},
@@ -84,9 +87,9 @@ def _file(path: Path, text: str) -> str:
 @pytest.fixture(scope="module")
 def prometheus(pods: PodCluster, require: Callable[[bool, str], None]) -> Iterator[Prometheus]:
     require(shutil.which("prometheus") is not None, "prometheus (Debian: prometheus)")
-    made = Prometheus(pods)
-    yield made
-    made.close()
+    server = Prometheus(pods)
+    yield server
+    server.close()
 
 
 def test_it_finds_and_reads_all_peers_and_operators(prometheus: Prometheus) -> None:
@@ -105,5 +108,5 @@ def test_each_panel_shows_something(pods: PodCluster, prometheus: Prometheus) ->
             expression = target["expr"]
             for name, value in VALUES.items():
                 expression = expression.replace(name, value)
-            wait_until(lambda asked=expression: prometheus.query(asked), 30, f"{panel['title']}: {expression}")
+            wait_until(lambda query=expression: prometheus.query(query), 30, f"{panel['title']}: {expression}")
     pods.kubectl("delete", "chaos", "watched", "--timeout=60s")

@@ -1,4 +1,4 @@
-"""What the guide says at its end. It comes last: nothing is left of raftchaos then."""
+"""Tests of the guide's last section. They run last, because they remove raftchaos from the cluster."""
 
 from __future__ import annotations
 
@@ -13,22 +13,21 @@ pytestmark = pytest.mark.timeout(300, func_only=True)
 
 
 def test_the_peers_have_used_all_their_rights_and_have_no_more(pods: PodCluster) -> None:
-    """After the tests of all faults."""
+    """This test must run after the tests of all faults."""
     accounts = (("raftchaos", "raftchaos"), ("raftchaos-nodes", "raftchaos-node"))
     roles = []
     for binding in pods.read("clusterrolebindings,rolebindings", "-A")["items"]:
-        subjects = [(one.get("namespace"), one["name"]) for one in binding.get("subjects", ())]
+        subjects = [(subject.get("namespace"), subject["name"]) for subject in binding.get("subjects", ())]
         if set(subjects) & set(accounts):
-            role, namespace = binding["roleRef"], binding["metadata"].get("namespace", "default")
+            role = binding["roleRef"]
+            namespace = binding["metadata"].get("namespace", "default")
             roles.append(pods.read(role["kind"], role["name"], "-n", namespace))
-    has_used = used_permissions(
-        pods.audit, {f"system:serviceaccount:{namespace}:{name}" for namespace, name in accounts}
-    )
-    assert {_of_any_kind(right) for right in has_used} == {_of_any_kind(right) for right in granted_permissions(roles)}
+    used = used_permissions(pods.audit, {f"system:serviceaccount:{namespace}:{name}" for namespace, name in accounts})
+    assert {_of_any_kind(right) for right in used} == {_of_any_kind(right) for right in granted_permissions(roles)}
 
 
 def _of_any_kind(right: RbacPermission) -> RbacPermission:
-    """Whatever can be scaled is scaled in the same way."""
+    """Map the scale permissions of all resource kinds to one, since all kinds are scaled in the same way."""
     group, resource, verb = right
     return group, "*/scale" if resource.endswith("/scale") else resource, verb
 
@@ -39,6 +38,8 @@ def test_it_can_be_removed_amid_an_experiment(pods: PodCluster) -> None:
     pods.remove()
     kinds = "crd,clusterroles,clusterrolebindings,mutatingwebhookconfigurations"
     wait_until(lambda: "raftchaos" not in pods.kubectl("get", kinds, "-o", "name"), 60, "the definitions are gone")
-    spaces = {one["metadata"]["name"]: one["status"]["phase"] for one in pods.read("namespaces")["items"]}
-    assert {spaces.get(name, "Terminating") for name in ("raftchaos", "raftchaos-nodes")} == {"Terminating"}
+    phases = {
+        namespace["metadata"]["name"]: namespace["status"]["phase"] for namespace in pods.read("namespaces")["items"]
+    }
+    assert {phases.get(name, "Terminating") for name in ("raftchaos", "raftchaos-nodes")} == {"Terminating"}
     assert "raftchaos" not in pods.run("nft", "list", "tables")

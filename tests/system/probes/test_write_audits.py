@@ -1,4 +1,4 @@
-"""Ledgers in real stores."""
+"""Tests of write audits against real data stores."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ LOGINS = ("scram-sha-256", "md5", "password")
 
 @pytest.fixture(scope="module")
 def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    """A PostgreSQL with a user for each kind of login, who needs TLS."""
+    """Provide a PostgreSQL server with one user for each authentication method. These users must use TLS."""
     rules = "".join(f"hostssl all {login} 127.0.0.1/32 {login}\nhost all {login} all reject\n" for login in LOGINS)
     with real_servers.postgres(logins=rules, tls=write_certificate(tmp_path_factory.mktemp("tls"))) as port:
         wait_until(lambda: _sql(port, "select 1"), 60, "it takes connections")
@@ -55,11 +55,11 @@ def load_of(url: str) -> LoadParameters:
 @pytest.mark.parametrize("login", LOGINS)
 async def test_rows_of_postgresql(database: int, login: str) -> None:
     url = f"postgresql://{login}:p%40ss@127.0.0.1:{database}/postgres?sslmode=require"
-    harm = """delete from raftchaos_ledger where number = 3;
+    corruption = """delete from raftchaos_ledger where number = 3;
         update raftchaos_ledger set position = default where number = 5;
         insert into raftchaos_ledger (book, number) select book, 7 from raftchaos_ledger where number = 8"""
-    found = await write_and_verify(load_of(url), between=lambda: _sql(database, harm))
-    assert anomaly_ranges(found) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
+    audit = await write_and_verify(load_of(url), between=lambda: _sql(database, corruption))
+    assert anomaly_ranges(audit) == [((3, 3),), ((7, 7),), ((5, 5),), ()]
     failure = (await write_and_verify(load_of(url.replace("p%40", "x")), 1)).failure
     assert isinstance(failure, NothingToVerify)
     assert isinstance(failure.cause, StoreRequestFailed)
@@ -82,13 +82,14 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
         (tmp_path / "sentinel.conf").write_text(f"port {port}\nsentinel monitor shop 127.0.0.1 {primary} 1\n{login}\n")
         with real_servers.running_server(tmp_path, port, "redis-server", "sentinel.conf", "--sentinel"):
             load = load_of(f"redis+sentinel://:secret@127.0.0.1:{port}/shop")
-            found = await write_and_verify(load, between=lambda: client.rpop(client.keys()[0], 2))
-        assert anomaly_ranges(found) == [((9, 10),), (), (), ()]
+            audit = await write_and_verify(load, between=lambda: client.rpop(client.keys()[0], 2))
+        assert anomaly_ranges(audit) == [((9, 10),), (), (), ()]
         assert client.ttl(client.keys()[0]) > 3600
 
 
 async def test_a_redis_with_tls(tmp_path: Path) -> None:
-    port, (certificate, key) = free_port(), write_certificate(tmp_path)
+    port = free_port()
+    (certificate, key) = write_certificate(tmp_path)
     tls = ["--tls-port", str(port), "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
     with real_servers.running_server(tmp_path, port, "redis-server", "--port", "0", "--save", "", *tls):
         load = load_of(f"rediss://127.0.0.1:{port}/2")
@@ -97,8 +98,8 @@ async def test_a_redis_with_tls(tmp_path: Path) -> None:
         assert failure == NothingToVerify(StoreTlsFailed("self-signed certificate"))
 
 
-async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -> None:
-    """All slots are at another node than the one that the load names."""
+async def test_a_redis_cluster_redirects_to_the_owner_of_the_list(tmp_path: Path) -> None:
+    """All slots belong to a different node than the one that the load names."""
     options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--save", ""]
     with contextlib.ExitStack() as stack:
         bus = free_port()
@@ -107,15 +108,17 @@ async def test_a_cluster_of_redis_tells_where_the_list_belongs(tmp_path: Path) -
         )
         owner.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
         first.execute_command("CLUSTER MEET", "127.0.0.1", redis_port(owner), bus)
-        wait_until(lambda: all(one.cluster("info")["cluster_state"] == "ok" for one in (first, owner)), 60, "it is up")
-        found = await write_and_verify(
+        wait_until(
+            lambda: all(node.cluster("info")["cluster_state"] == "ok" for node in (first, owner)), 60, "it is up"
+        )
+        audit = await write_and_verify(
             load_of(f"redis://127.0.0.1:{redis_port(first)}"), between=lambda: owner.lpop(*owner.keys())
         )
-    assert (found.confirmed, anomaly_ranges(found)) == (10, [((1, 1),), (), (), ()])
+    assert (audit.confirmed, anomaly_ranges(audit)) == (10, [((1, 1),), (), (), ()])
 
 
 async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: Chaos) -> None:
-    """The broker has written what it says has timed out. A real consumer, which checks sums, finds the same."""
+    """The broker has stored the writes that it reports as timed out. A real consumer that checks CRCs agrees."""
     with (
         contextlib.closing(MockKafkaCluster()) as brokers,
         raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy,
@@ -124,13 +127,13 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
         load = replace(load_of(f"kafka://{proxy.address}/ledger"), ledger=WriteAuditSpec(settle_seconds=0, retries=1))
         assert anomaly_ranges(await write_and_verify(load, 3)) == [(), (), (), ()]
         with proxy.kafka_error(error="request_timed_out"):
-            found = await write_and_verify(replace(load, timeout_seconds=30), 2)
-        assert (found.failed, found.failure) == (2, NothingToVerify(StoreRequestFailed("REQUEST_TIMED_OUT")))
+            audit = await write_and_verify(replace(load, timeout_seconds=30), 2)
+        assert (audit.failed, audit.failure) == (2, NothingToVerify(StoreRequestFailed("REQUEST_TIMED_OUT")))
         with proxy.kafka_error(error="request_timed_out", probability=0.5) as fault:
-            found = await write_and_verify(replace(load, timeout_seconds=30), 40)
-        assert found.findings is not None
-        assert (found.findings.lost.count, found.findings.unconfirmed.count) == (0, found.failed)
-        assert found.findings.duplicated.count == fault.touched - found.failed > 0
+            audit = await write_and_verify(replace(load, timeout_seconds=30), 40)
+        assert audit.findings is not None
+        assert (audit.findings.lost.count, audit.findings.unconfirmed.count) == (0, audit.failed)
+        assert audit.findings.duplicated.count == fault.touched - audit.failed > 0
         with kafka_consumer(proxy, **{"check.crcs": True}) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("ledger", 0, 0)])
             assert [value[-2:] for value in consume_values(consumer, 7)] == [
@@ -145,7 +148,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
 
 
 def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:
-    """A replica is promoted while its primary still takes writes, as sentinels do it. PostgreSQL keeps all."""
+    """A replica is promoted while its primary still accepts writes, as Sentinel does it. PostgreSQL loses nothing."""
     with (
         real_servers.redis(tmp_path) as old,
         real_servers.redis(tmp_path) as new,
@@ -170,13 +173,16 @@ def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, d
         replica.replicaof("NO", "ONE")
         view = cluster.wait_task(task, 90)
         (key,) = replica.keys()
-        kept = replica.llen(key)
+        replicated_count = replica.llen(key)
     cache, rows, login = view["service"]["assertions"]
     assert (view["verdict"], cache["held"], rows["held"], login["held"]) == ("failed", False, True, True), view[
         "service"
     ]
-    assert f" lost (#{kept + 1}-" in view["reason"]
+    assert f" lost (#{replicated_count + 1}-" in view["reason"]
     assert rows["told"].endswith("that failed, none stored anyway")
     report = cluster.leader().get(f"/api/v1/tasks/{task}/report")
     assert "p%40ss" not in str(report)
-    assert any(one["name"] == "insert raftchaos_ledger" and one["failed"] for one in report["operations"]["faults"])
+    assert any(
+        operation["name"] == "insert raftchaos_ledger" and operation["failed"]
+        for operation in report["operations"]["faults"]
+    )

@@ -1,4 +1,4 @@
-"""A search for weak spots with real peers, in a shop that passes no header on."""
+"""Tests an exploration with real peers, in a shop that does not propagate the baggage header."""
 
 from __future__ import annotations
 
@@ -13,9 +13,13 @@ def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster
     def checkout(_: str) -> int:
         return 200 if any(get_with_baggage(ports[name], "") == 200 for name in ("prices", "catalogue")) else 503
 
-    with baggage_service(lambda _: 200) as behind, baggage_service(checkout) as shop:
+    with baggage_service(lambda _: 200) as backend, baggage_service(checkout) as shop:
         proxies = [
-            {"name": name, "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{shop if name == 'shop' else behind}"}
+            {
+                "name": name,
+                "listen": f"127.0.0.1:{port}",
+                "upstream": f"127.0.0.1:{shop if name == 'shop' else backend}",
+            }
             for name, port in ports.items()
         ]
         cluster.start(2, lambda name: proxies[:2] if name == "node-1" else proxies[2:])
@@ -29,14 +33,14 @@ def test_it_finds_two_proxies_on_two_nodes_that_are_each_others_fallback(cluster
                 "proxies": ["prices", "catalogue"],
                 "faults": [{"name": "down", "type": "http_error"}],
                 "identity": "none",
-                "durationSeconds": 11,  # more than it needs: a busy machine may stand still
+                "durationSeconds": 11,  # This is longer than needed, because a busy machine may stall.
             },
         }
-        head = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "weak-spots"}}
-        ended = cluster.wait_task(cluster.submit({**head, "spec": spec}), 300)
-    assert (ended["status"], ended["verdict"]) == ("completed", "failed"), ended
-    assert ": prices down + catalogue down; " in ended["reason"]
-    assert [cell[:2] for cell in ended["findings"]["cells"]] == [
+        header = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "weak-spots"}}
+        view = cluster.wait_task(cluster.submit({**header, "spec": spec}), 300)
+    assert (view["status"], view["verdict"]) == ("completed", "failed"), view
+    assert ": prices down + catalogue down; " in view["reason"]
+    assert [cell[:2] for cell in view["findings"]["cells"]] == [
         [[0], "held"],
         [[1], "neverTogether"],
         [[0, 1], "broken"],

@@ -1,4 +1,4 @@
-"""Requests to peers, from within whatever namespace the calling thread is in."""
+"""An API client that sends requests from the network namespace of the calling thread."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PREFIX = "/api/v1"
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who asks, and whose answers are believed: the certificates of peers are looked at, with their dates."""
+    """A caller's token, and the TLS context that verifies the peers' certificates, including their dates."""
 
     token: str
     context: ssl.SSLContext
@@ -24,7 +24,7 @@ class Login:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What came of a request."""
+    """The result of a request."""
 
     outcome: str
     """OK, FAIL or UNKNOWN."""
@@ -35,12 +35,12 @@ class Answer:
 
     @property
     def code(self) -> str:
-        """The code of the problem, if it is one."""
+        """The error code, or "" if the response is not an error."""
         return str(self.body.get("code", ""))
 
 
 def ask(login: Login, address: str, method: str, path: str, body: Any = None, *, timeout: float = 4.0) -> Answer:
-    """One request to a peer's API. Never raises what a network or a peer can do."""
+    """Send a request to a peer's API. Failures of the network or the peer are returned, not raised."""
     connection = http.client.HTTPSConnection(address, API_PORT, timeout=timeout, context=login.context)
     try:
         try:
@@ -50,13 +50,13 @@ def ask(login: Login, address: str, method: str, path: str, body: Any = None, *,
         try:
             headers = {"Authorization": f"Bearer {login.token}", "Content-Type": "application/json"}
             connection.request(method, PREFIX + path, None if body is None else json.dumps(body), headers)
-            answer = connection.getresponse()
-            found = json.loads(answer.read())
+            response = connection.getresponse()
+            payload = json.loads(response.read())
         except (OSError, http.client.HTTPException, ValueError) as error:
             return Answer(UNKNOWN, 0, {}, repr(error))
     finally:
         connection.close()
-    if answer.status < 400:
-        return Answer(OK, answer.status, found)
-    outcome = FAIL if found.get("definite") else UNKNOWN
-    return Answer(outcome, answer.status, found, f"{found.get('code')}: {found.get('detail')}")
+    if response.status < 400:
+        return Answer(OK, response.status, payload)
+    outcome = FAIL if payload.get("definite") else UNKNOWN
+    return Answer(outcome, response.status, payload, f"{payload.get('code')}: {payload.get('detail')}")
