@@ -86,7 +86,8 @@ def commits(options: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
         cluster = Cluster(roots[0], ("--insecure",))
         stack.callback(cluster.end)
         cluster.start(3)
-        ours, beside = through_the_api(cluster.leader()), stack.enter_context(etcd(roots[1])) if found() else None
+        ours = through_the_api(cluster.leader())
+        beside = stack.enter_context(etcd(roots[1])) if found() else None
         for flight in FLIGHTS:
             for _ in range(options.rounds):
                 figures = load(ours, flight, options.seconds, processes(cluster))

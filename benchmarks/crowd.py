@@ -71,7 +71,9 @@ class Crowd:
     """Observers in this process."""
 
     def __init__(self, root: Path, client: Client, group: asyncio.TaskGroup) -> None:
-        self._root, self._client, self._group = root, client, group
+        self._root = root
+        self._client = client
+        self._group = group
         self._state = ReplicatedState()
         self._tasks: list[asyncio.Task[None]] = []
         self._pinging: list[asyncio.Task[None]] = []
@@ -81,8 +83,10 @@ class Crowd:
 
     async def add(self) -> None:
         """One more; returns once it is registered."""
-        name, address = f"observer-{len(self._replicas)}", f"127.0.0.1:{free_port()}"
-        folder, directory = self._root / name, uuid.uuid4().hex
+        name = f"observer-{len(self._replicas)}"
+        address = f"127.0.0.1:{free_port()}"
+        folder = self._root / name
+        directory = uuid.uuid4().hex
         folder.mkdir()
         places = {"directory": directory, "raft_address": address, "api_address": f"127.0.0.1:{free_port()}"}
         answer = await self._client.join(JoinBody(name=name, version=VERSION, observer=True, **places))
@@ -142,7 +146,8 @@ async def measured(cluster: Cluster, crowd: Crowd, seconds: float) -> dict[str, 
         "voter %": round((cpu(voter) - before[1]) / seconds * 100, 1),
     }
     for page in PAGES:
-        used, began = cpu(leader), time.perf_counter()
+        used = cpu(leader)
+        began = time.perf_counter()
         for _ in range(ASKED):
             await asyncio.to_thread(leader.get, page, PATIENCE)
         used = cpu(leader) - used - resting * (time.perf_counter() - began)

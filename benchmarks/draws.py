@@ -79,7 +79,8 @@ CASES: Final[dict[str, tuple[Case, list[Case], tuple[int, ...] | None]]] = {
 
 def microseconds(faults: Sequence[TrafficFault], requests: Sequence[bytes]) -> float:
     """CPU time of one request with its response."""
-    engine, now = Engine(ProxyCounters(), BufferBudget()), 1.0
+    engine = Engine(ProxyCounters(), BufferBudget())
+    now = 1.0
     engine.on_open(faults, now)
     began = time.process_time()
     for request in requests:

@@ -18,7 +18,8 @@ from benchmarks.load import Target
 from raftchaos.subprocesses.local_peer import free_port
 
 READY_SECONDS = 30
-KEY, VALUE = b"node-1", b"x" * 50
+KEY = b"node-1"
+VALUE = b"x" * 50
 """About what a command of raftchaos takes in its log."""
 
 
@@ -54,13 +55,26 @@ def etcd(root: Path) -> Iterator[Etcd]:
     try:
         for number, (client, peer) in enumerate(ports):
             words = [
-                "etcd", "--name", f"m{number}", "--data-dir", str(root / f"m{number}"), "--logger", "zap",
-                "--log-outputs", str(root / f"m{number}.log"), "--initial-cluster", members,
-                "--listen-client-urls", f"http://127.0.0.1:{client}",
-                "--advertise-client-urls", f"http://127.0.0.1:{client}",
-                "--listen-peer-urls", f"http://127.0.0.1:{peer}",
-                "--initial-advertise-peer-urls", f"http://127.0.0.1:{peer}",
-            ]  # fmt: skip
+                "etcd",
+                "--name",
+                f"m{number}",
+                "--data-dir",
+                str(root / f"m{number}"),
+                "--logger",
+                "zap",
+                "--log-outputs",
+                str(root / f"m{number}.log"),
+                "--initial-cluster",
+                members,
+                "--listen-client-urls",
+                f"http://127.0.0.1:{client}",
+                "--advertise-client-urls",
+                f"http://127.0.0.1:{client}",
+                "--listen-peer-urls",
+                f"http://127.0.0.1:{peer}",
+                "--initial-advertise-peer-urls",
+                f"http://127.0.0.1:{peer}",
+            ]
             processes.append(subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         yield Etcd(_leader([client for client, _ in ports]), processes)
     finally:

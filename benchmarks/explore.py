@@ -56,7 +56,9 @@ class OneAtATime:
     def __init__(self, shop: SimulatedShop, exploration: Exploration, sets: Iterator[FaultSet], seed: int) -> None:
         self.found: dict[FaultSet, float] = {}
         self.done = False
-        self._shop, self._sets, self._chance = shop, sets, SeededRandom(seed)
+        self._shop = shop
+        self._sets = sets
+        self._chance = SeededRandom(seed)
         self._promise = exploration.error_share
         self._shares = allocate_shares(shop.rates, dict.fromkeys(shop.rates, 1.0), exploration.customers_share)
         self._table = TrialTracker(0, 30_000)
@@ -92,7 +94,8 @@ class OneAtATime:
             share = self._shares[endpoint]
             tickets = contest.issue_trials(trials_per_assignment(share * self._shop.rates[endpoint]))
             for dealt in tickets:
-                dealt.node, dealt.issued_ms = node, now_ms
+                dealt.node = node
+                dealt.issued_ms = now_ms
             hands.append(
                 EndpointAssignment(
                     endpoint, share, tuple(self._table.register(dealt, dealt.faults) for dealt in tickets)
@@ -120,7 +123,9 @@ def searched(order: Order | None, dependencies: int, seed: int, seconds: int) ->
     simple = order and OneAtATime(shop, exploration, order(shop, Random(seed)), seed)
     stage = SearchDriver(exploration, shop, seed, search=simple)
     found: dict[FaultSet, float] = {}
-    harmed, ended, began = {0: 0}, inf, time.process_time()
+    harmed = {0: 0}
+    ended = inf
+    began = time.process_time()
     while stage.now_ms < 1000 * seconds and ended == inf:
         stage.run(5)
         harmed[stage.now_ms // 5000] = stage.harmed
@@ -189,7 +194,8 @@ def main() -> None:
         show(machine(), table(["error", "searches with it", "searches"], counts))
         return
     first, _, last = options.seeds.partition("-")
-    seeds, seconds = range(int(first), int(last or first) + 1), 60 * options.minutes
+    seeds = range(int(first), int(last or first) + 1)
+    seconds = 60 * options.minutes
     heads = [
         "dependencies",
         "search",

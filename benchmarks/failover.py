@@ -49,7 +49,8 @@ class Writer:
 
     def __init__(self, session: aiohttp.ClientSession, peer: Machine) -> None:
         self.answered: list[float] = []
-        self._session, self._url = session, f"http://{peer.address}:{API_PORT}/api/v1/nodes/{peer.name}/undrain"
+        self._session = session
+        self._url = f"http://{peer.address}:{API_PORT}/api/v1/nodes/{peer.name}/undrain"
 
     async def run(self) -> None:
         """Until it is cancelled."""
@@ -67,7 +68,8 @@ class Stage:
 
     def __init__(self, session: aiohttp.ClientSession, network: Network, machines: list[Machine]) -> None:
         self.machines = machines
-        self._session, self._network = session, network
+        self._session = session
+        self._network = network
         self.writers = [Writer(session, each) for each in machines]
 
     async def status(self, peer: Machine) -> dict[str, Any]:

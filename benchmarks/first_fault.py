@@ -50,8 +50,12 @@ def first_fault(folder: Path) -> tuple[float, str]:
     began = time.time()
     done = subprocess.run(
         [sys.executable, "-m", "raftchaos.cli.main", "run", str(folder / "chaos"), "--wait", "-o", "json"],
-        env=environment, capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     if done.returncode != 0:
         raise SystemExit(done.stderr)
     (task,) = json.loads(done.stdout)["tasks"]

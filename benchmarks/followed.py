@@ -64,7 +64,8 @@ def microseconds(exchange: Callable[[], object]) -> float:
 
 def cost(kind: type[AddressRewriter], asked: bytes, said: bytes) -> dict[str, float]:
     """On any proxy, and what `cluster` adds."""
-    engine, rewriter = Engine(ProxyCounters(), BufferBudget()), kind(lambda server: server, print)
+    engine = Engine(ProxyCounters(), BufferBudget())
+    rewriter = kind(lambda server: server, print)
     engine.on_open((), 1.0)
     return {
         "followed_us": microseconds(lambda: (engine.track(UPSTREAM, asked, 1.0), engine.track(DOWNSTREAM, said, 1.01))),

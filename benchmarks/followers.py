@@ -18,7 +18,8 @@ from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.stats.counters import ProxyCounters
 
 Exchange = tuple[bytes, bytes]
-ROUNDS, COUNT = 15, 1_000
+ROUNDS = 15
+COUNT = 1_000
 
 
 def message(kind: bytes, body: bytes = b"") -> bytes:

@@ -68,7 +68,9 @@ class Node:
     """The peer with the faults, and what stands still on it."""
 
     def __init__(self, cluster: Cluster, peer: PeerProcess, toxiproxy: int) -> None:
-        self._cluster, self.peer, self._toxiproxy = cluster, peer, toxiproxy
+        self._cluster = cluster
+        self.peer = peer
+        self._toxiproxy = toxiproxy
         self._sleepers: list[subprocess.Popen[bytes]] = []
 
     def put_on(self, count: int) -> None:
@@ -195,7 +197,8 @@ def main() -> None:
     parser.add_argument("--ends", nargs="+", default=["halt", "main", "all", "majority"])
     asked = parser.parse_args()
     own_network()
-    rows, found = [], {}
+    rows = []
+    found = {}
     for end in asked.ends:
         for count in asked.faults:
             figures = measured(end, count)

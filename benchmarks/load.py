@@ -56,14 +56,17 @@ def load(target: Target, flight: int, seconds: int, servers: Sequence[psutil.Pro
     if shutil.which("h2load") is None:
         raise SystemExit("found no h2load: install Debian's nghttp2-client")
     with tempfile.TemporaryDirectory() as folder:
-        body, log = Path(folder) / "body", Path(folder) / "log"
+        body = Path(folder) / "body"
+        log = Path(folder) / "log"
         body.write_bytes(target.body)
         many = ["-c1", f"-m{flight}"] if target.grpc else [f"-c{flight}", "-m1"]
         words = ["h2load", "-D", str(seconds), "--warm-up-time", str(WARM_UP), *many, "--log-file", str(log)]
         words += [*(GRPC if target.grpc else PLAIN), "-d", str(body), target.url]
-        before, own = cpu(servers), _children()
+        before = cpu(servers)
+        own = _children()
         subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
-        took, client = cpu(servers) - before, _children() - own
+        took = cpu(servers) - before
+        client = _children() - own
         answers = [line.split() for line in log.read_text().splitlines()]
     bad = {status for _, status, _ in answers if status != "200"}
     if bad or not answers:

@@ -53,7 +53,9 @@ async def ask(wanted: list[ResolvedProbe], means: ProbePolicy | ProbeAccess) -> 
     """Ten readings of the probe whose place comes in a line; tells their median milliseconds."""
     questions = [create_prober(probe, means) for probe in wanted]
     for line in iter(sys.stdin.readline, ""):
-        probe, question, seconds = wanted[int(line)], questions[int(line)], []
+        probe = wanted[int(line)]
+        question = questions[int(line)]
+        seconds = []
         for _ in range(READINGS):
             began = time.perf_counter()
             result = await run_probe_once(probe.name, probe, question)
@@ -88,7 +90,8 @@ def serve(listening: socket.socket, tls: ssl.SSLContext | None) -> None:
 def measure(rounds: int, folder: Path) -> dict[str, dict[str, float]]:
     """Of each probe the milliseconds of latency and of CPU time, both ways."""
     folder.chmod(0o755)  # probes see what everybody may see
-    key, certificate = folder / "key.pem", folder / "certificate.pem"
+    key = folder / "key.pem"
+    certificate = folder / "certificate.pem"
     for file, content in zip((key, certificate), create_server_certificate(["localhost"]), strict=True):
         file.write_bytes(content)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -28,7 +28,8 @@ from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.local_peer import free_port
 
-LATENCY, BANDWIDTH = "latency", "bandwidth"
+LATENCY = "latency"
+BANDWIDTH = "bandwidth"
 _HAPROXY = """global
   maxconn 5000
 defaults
@@ -79,7 +80,8 @@ class Way:
 
 class _Ours:
     def __init__(self, process: ProxySupervisor) -> None:
-        self._process, self._clock = process, SystemClock()
+        self._process = process
+        self._clock = SystemClock()
 
     async def inject(self, fault: str, amount: float) -> None:
         name = {LATENCY: "latencyMs", BANDWIDTH: "kilobytesPerSecond"}[fault]
@@ -92,7 +94,8 @@ class _Ours:
 
 class _Toxiproxy:
     def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
-        self._session, self._toxics = session, f"{url}/proxies/bench/toxics"
+        self._session = session
+        self._toxics = f"{url}/proxies/bench/toxics"
 
     async def inject(self, fault: str, amount: float) -> None:
         attributes = {LATENCY: {"latency": int(amount)}, BANDWIDTH: {"rate": int(amount)}}[fault]
@@ -200,7 +203,8 @@ async def bare(words: list[str]) -> AsyncIterator[Way]:
 async def haproxy(service: int, certificate: str = "") -> AsyncIterator[Way]:
     """HAProxy in TCP mode, as Debian sets it up; with a certificate it speaks TLS on both sides."""
     with tempfile.TemporaryDirectory() as folder:
-        own, config = free_port(), Path(folder) / "haproxy.cfg"
+        own = free_port()
+        config = Path(folder) / "haproxy.cfg"
         ends = f"ssl crt {certificate}" if certificate else ""
         begins = f"ssl verify required ca-file {certificate} verifyhost localhost" if certificate else ""
         config.write_text(_HAPROXY.format(own=own, service=service, ends=ends, begins=begins))

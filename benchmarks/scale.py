@@ -64,7 +64,8 @@ def kinds(cluster: Cluster) -> dict[str, dict[str, psutil.Process]]:
 
 def sockets(cluster: Cluster) -> dict[str, collections.Counter[str]]:
     """What each peer's Raft connections have carried so far: bytes and segments with data, sent and received."""
-    ports, pids = {peer.raft for peer in cluster.running()}, {peer.pid: peer.name for peer in cluster.running()}
+    ports = {peer.raft for peer in cluster.running()}
+    pids = {peer.pid: peer.name for peer in cluster.running()}
     text = subprocess.run(["ss", "-tinpH", "state", "established"], capture_output=True, text=True, check=True).stdout
     found: dict[str, collections.Counter[str]] = collections.defaultdict(collections.Counter)
     for head, counters in _pairs(text.splitlines()):
@@ -86,9 +87,11 @@ def idle(cluster: Cluster, leader: PeerProcess) -> dict[str, Any]:
     """What a peer spends while nothing happens: the leader, and the mean of the other voters and of the observers."""
     processes = kinds(cluster)
     cpu = {name: {kind: sum(each.cpu_times()[:2]) for kind, each in own.items()} for name, own in processes.items()}
-    wire, began = sockets(cluster), time.perf_counter()
+    wire = sockets(cluster)
+    began = time.perf_counter()
     time.sleep(IDLE_SECONDS)
-    passed, later = time.perf_counter() - began, sockets(cluster)
+    passed = time.perf_counter() - began
+    later = sockets(cluster)
     rows: dict[str, list[dict[str, float]]] = collections.defaultdict(list)
     for name, own in processes.items():
         part = "leader" if name == leader.name else "voter" if cluster[name] in voters(cluster) else "observer"
@@ -120,7 +123,8 @@ def grow(cluster: Cluster, wanted: int) -> dict[str, float]:
             weigh(peer.pid, NICE)
         if psutil.virtual_memory().available < TOGETHER * PEER_BYTES:
             raise SystemExit(f"there is no memory for more than {len(observers(cluster))} observers")
-        began, some = time.perf_counter(), []
+        began = time.perf_counter()
+        some = []
         for _ in range(min(TOGETHER, missing)):
             peer = PeerProcess(f"node-{len(cluster.peers) + 1}", cluster.root)
             cluster.peers[peer.name] = peer

@@ -86,7 +86,8 @@ def compare(rounds: int) -> dict[str, dict[str, float]]:
         for number in range(rounds):
             order = list(made.items())[:: 1 if number % 2 else -1]  # what one leaves to do must not burden the other
             for way, cluster in order:
-                leader, processes = cluster.leader(), [psutil.Process(peer.pid) for peer in cluster.running()]
+                leader = cluster.leader()
+                processes = [psutil.Process(peer.pid) for peer in cluster.running()]
                 before = cpu(processes)
                 writes[way] += commits(leader)
                 spent[way] += cpu(processes) - before

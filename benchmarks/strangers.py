@@ -41,7 +41,8 @@ AT_WORK = 100
 PAUSE = 0.2
 """Seconds between two halts."""
 ANYBODY = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-ANYBODY.check_hostname, ANYBODY.verify_mode = False, ssl.CERT_NONE
+ANYBODY.check_hostname = False
+ANYBODY.verify_mode = ssl.CERT_NONE
 ANSWERS: Counter[str] = Counter()
 """How often each HTTP status was answered, and each error came instead."""
 
@@ -107,7 +108,8 @@ async def attack(port: int, strangers: int, tokens: list[str]) -> None:
 
     def viewer(token: str) -> Callable[[int], Coroutine[Any, Any, None]]:
         async def deed(number: int) -> None:
-            kind, document = number % 4, experiment(number)
+            kind = number % 4
+            document = experiment(number)
             if kind == 0:
                 body = {"document": document, "scenarios": []}
                 await ask(port, "POST", "tasks/preview", json.dumps(body).encode(), f"Authorization: Bearer {token}")

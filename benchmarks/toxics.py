@@ -83,7 +83,8 @@ def before_others(processes: list[psutil.Process]) -> Iterator[None]:
 async def measured(parent: str | None, records: int, changes: int, *, first: bool = False) -> dict[str, float]:
     """The times of one peer."""
     with tempfile.TemporaryDirectory(dir=parent, prefix="rc-") as folder:
-        peer, port = PeerProcess("bench", Path(folder)), free_port()
+        peer = PeerProcess("bench", Path(folder))
+        port = free_port()
         peer.arguments += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
         await peer.start()
         try:
@@ -116,7 +117,8 @@ def main() -> None:
     parser.add_argument("--changes", type=int, default=300)
     parser.add_argument("--first", action="store_true")
     asked = parser.parse_args()
-    rows, found = [], {}
+    rows = []
+    found = {}
     for where, parent in FOLDERS.items():
         for records in asked.records:
             figures = asyncio.run(measured(parent, records, asked.changes, first=asked.first))

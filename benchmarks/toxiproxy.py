@@ -45,15 +45,18 @@ class Server:
     """One of the two, with what was measured of it."""
 
     def __init__(self, child: LoggedProcess, port: int) -> None:
-        self._child, self._connection = child, http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        self._child = child
+        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
 
     def call(self, method: str, path: str, body: object) -> tuple[float, float]:
         """Seconds until the answer, and of processor time. Raises RuntimeError with an answer that is an error."""
         threads = self._threads()
-        used, began = _used(threads), time.perf_counter()
+        used = _used(threads)
+        began = time.perf_counter()
         self._connection.request(method, path, None if body is None else json.dumps(body).encode())
         answer = self._connection.getresponse()
-        text, waited = answer.read(), time.perf_counter() - began
+        text = answer.read()
+        waited = time.perf_counter() - began
         if answer.status >= 300:
             raise RuntimeError(text.decode())
         return waited, _used(threads) - used
@@ -73,7 +76,8 @@ class Server:
         raise TimeoutError(self._child.log_tail())
 
     def _threads(self) -> list[Path]:
-        pids, threads = [self._child.pid], list[Path]()
+        pids = [self._child.pid]
+        threads = list[Path]()
         for pid in pids:
             for thread in Path(f"/proc/{pid}/task").glob("*"):
                 with contextlib.suppress(OSError):

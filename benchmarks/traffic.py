@@ -78,7 +78,10 @@ class Load(asyncio.Protocol):
     seconds: after equal ones requests that once met would stay together, and wait for each other."""
 
     def __init__(self, message: bytes, size: int, times: list[float], pause: float = 0.0) -> None:
-        self.message, self.size, self.times, self.pause = message, size, times, pause
+        self.message = message
+        self.size = size
+        self.times = times
+        self.pause = pause
         self.missing = size
         self.answered = self.broken = False
 
@@ -110,7 +113,8 @@ class Drain(asyncio.BufferedProtocol):
     """Asks for bulk and counts it; the last arrival is remembered, so that a rate is not that of half a chunk."""
 
     def __init__(self) -> None:
-        self.received, self.at = 0, 0.0
+        self.received = 0
+        self.at = 0.0
         self.began = asyncio.Event()
         self._buffer = bytearray(1 << 20)
 
@@ -131,7 +135,8 @@ class RelaySide(asyncio.Protocol):
 
     def __init__(self, service: int, client: RelaySide | None = None) -> None:
         """`service`: the port to which it leads; `client`: the other end, if this one is the service's."""
-        self.service, self.other = service, client
+        self.service = service
+        self.other = client
         self.early: list[bytes] = []
         self.write: Callable[[bytes], None] = self.early.append
 
@@ -245,7 +250,8 @@ async def bulk(port: int, seconds: float, warm_up: float | None = None) -> tuple
     async with asyncio.timeout(10):
         await drain.began.wait()
     await asyncio.sleep(seconds / 10 if warm_up is None else warm_up)
-    before, begin = drain.received, drain.at
+    before = drain.received
+    begin = drain.at
     await asyncio.sleep(seconds)
     rate = (drain.received - before) / max(drain.at - begin, 1e-9)
     transport.abort()

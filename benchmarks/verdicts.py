@@ -40,7 +40,8 @@ class Broken:
 
     def __init__(self, hiccup: int = DEFAULT_HICCUP_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": PROMISE}, hiccup_seconds=hiccup)
-        (self._promise,), self._ms = objectives_for(probe, None, ALPHA), 0
+        (self._promise,) = objectives_for(probe, None, ALPHA)
+        self._ms = 0
 
     def see(self, requests: float, bad: float) -> bool:
         """Whether it is certain after one more second."""
@@ -60,12 +61,16 @@ class Broken:
 def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> tuple[Array, Array]:
     """Requests and failed ones of runs x seconds; `share` is the mean, in drift and rhythm the highest."""
     length = LENGTH + calm
-    ramp, wave = np.linspace(0, 1, length), 0.5 - 0.5 * np.cos(np.linspace(0, 2 * np.pi, length))
-    rates, shares = np.full(length, float(rate)), np.full((runs, length), share)
+    ramp = np.linspace(0, 1, length)
+    wave = 0.5 - 0.5 * np.cos(np.linspace(0, 2 * np.pi, length))
+    rates = np.full(length, float(rate))
+    shares = np.full((runs, length), share)
     if kind == "drift":
-        rates, shares = rate * (0.5 + ramp), shares * (0.2 + 0.8 * ramp)
+        rates = rate * (0.5 + ramp)
+        shares = shares * (0.2 + 0.8 * ramp)
     elif kind == "rhythm":  # a day in ten minutes: nine times the traffic at noon, five times the share
-        rates, shares = rate * (0.2 + 1.6 * wave), shares * (0.2 + 0.8 * wave)
+        rates = rate * (0.2 + 1.6 * wave)
+        shares = shares * (0.2 + 0.8 * wave)
     elif kind == "overdispersed":  # the share of each second is drawn anew, and varies as much as its mean
         shares = RNG.beta(1, 1 / share - 1, shares.shape)
     elif kind in ("bursts", "outages"):  # 20 % fail for 3 s on average, or all for 2 s; nothing in between
@@ -103,12 +108,14 @@ def healthy(requests: Array, failed: Array) -> Array:
 def others(requests: Array, failed: Array, start: int = 0) -> Iterator[Array]:
     """The same of `RULES`; the last tells the promise from twice its share, with a risk of 1 % each. Alarms before
     `start` do not count."""
-    over, excess = failed > PROMISE * requests, np.cumsum(failed - PROMISE * requests, axis=1)
+    over = failed > PROMISE * requests
+    excess = np.cumsum(failed - PROMISE * requests, axis=1)
     three, mean, sure = (np.zeros_like(over) for _ in range(3))
     three[:, 2:] = over[:, 2:] & over[:, 1:-1] & over[:, :-2]
     mean[:, 30:] = excess[:, 30:] - excess[:, :-30] > 1e-9
     steps = failed * np.log(2) + (requests - failed) * np.log((1 - 2 * PROMISE) / (1 - PROMISE))
-    ratio, enough = np.zeros(len(over)), np.log(99)
+    ratio = np.zeros(len(over))
+    enough = np.log(99)
     for second in range(over.shape[1]):
         ratio = np.where(np.abs(ratio) >= enough, 0, ratio) + steps[:, second]  # decided: it begins anew
         sure[:, second] = ratio >= enough
@@ -159,7 +166,8 @@ def hiccups(runs: int) -> str:
 
 def well(runs: int) -> str:
     """Seconds until a service is called well again."""
-    parts, rows = (0, 0.1, 0.5, 1), []
+    parts = (0, 0.1, 0.5, 1)
+    rows = []
     for rate in RATES:
         cells = [traffic("constant", rate, part * PROMISE, runs // 10) for part in parts]
         rows.append([rate, *(seconds(healthy(*cell)) for cell in cells)])

@@ -37,10 +37,8 @@ def asked(cluster: Cluster, flight: int, seconds: int) -> Figures:
     """A load on the leader of this cluster."""
     leader = cluster.leader()
     target = Target(f"http://127.0.0.1:{leader.api}/api/v1/nodes/node-1/undrain", b"{}")
-    leading, following = (
-        [psutil.Process(leader.pid)],
-        [psutil.Process(peer.pid) for peer in cluster.running() if peer is not leader],
-    )
+    leading = [psutil.Process(leader.pid)]
+    following = [psutil.Process(peer.pid) for peer in cluster.running() if peer is not leader]
     before = cpu(leading), cpu(following)
     figures = load(target, flight, seconds, leading + following)
     writes = figures["per_second"] * (seconds + WARM_UP)

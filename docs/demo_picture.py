@@ -31,7 +31,8 @@ def drawn(parts: list[str]) -> str:
     text = "\n".join(["$ make demo", *parts])
     console.print(re.sub(r"\n{3,}", "\n\n", text), highlight=False)
     picture = console.export_svg(title="raftchaos", unique_id="demo")
-    light, dark = "", ""
+    light = ""
+    dark = ""
     for number, (colour, (on_light, on_dark)) in enumerate(COLOURS.items()):
         picture = picture.replace(colour, f"var(--c{number})")
         light += f"--c{number}: {on_light}; "

@@ -10,7 +10,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 Values = NDArray[np.float64]
-Z80, Z95 = 1.2815516, 1.9599640  # deviations of a normal distribution
+# deviations of a normal distribution
+Z80 = 1.2815516
+Z95 = 1.9599640
 
 
 @dataclass(frozen=True)

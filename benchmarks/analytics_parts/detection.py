@@ -77,7 +77,8 @@ def main(arguments: list[str]) -> None:
 
 def detect_all(data: Path, target: Path) -> float:
     """Write the scores of every file as the command line does; microseconds of CPU a reading, without reading files."""
-    spent, count = 0.0, 0
+    spent = 0.0
+    count = 0
     for file in sorted(data.rglob("*.csv")):
         with file.open("rb") as source:
             rows = list(parse_readings(source, file.name))

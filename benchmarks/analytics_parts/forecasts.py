@@ -106,7 +106,8 @@ def _measure_apart(name: str, series: Real, wanted: list[int], results: Path) ->
 
 def _measure(name: str, series: Real, wanted: list[int], results: Path) -> None:
     for origin in wanted:
-        history, future = series.values[:origin], series.values[origin : origin + series.horizon]
+        history = series.values[:origin]
+        future = series.values[origin : origin + series.horizon]
         started = time.process_time()
         try:
             told = METHODS[name](history, series.season, series.horizon)

@@ -59,7 +59,8 @@ def main(arguments: list[str]) -> None:
 
 def recorded(seed: int) -> ChaosAnalytics:
     """Two days until now of some fifty requests a minute, with a daily rhythm."""
-    generator, analytics = np.random.default_rng(seed), ChaosAnalytics()
+    generator = np.random.default_rng(seed)
+    analytics = ChaosAnalytics()
     begin = time.time() // 60 * 60 - 60 * MINUTES
     for minute in range(MINUTES):
         count = int(generator.poisson(50 + 25 * np.sin(2 * np.pi * minute / 1_440))) + 1

@@ -46,7 +46,8 @@ def main(arguments: list[str]) -> None:
 
 def timed(run: Callable[[], None]) -> tuple[float, float]:
     """Processor and wall time in seconds."""
-    cpu, wall = time.process_time(), time.perf_counter()
+    cpu = time.process_time()
+    wall = time.perf_counter()
     run()
     return time.process_time() - cpu, time.perf_counter() - wall
 

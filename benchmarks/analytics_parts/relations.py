@@ -39,11 +39,13 @@ def impact(count: int) -> list[dict[str, float]]:
     rows = []
     for rho in (0.0, 0.3, 0.6, 0.9):
         for length in (60, 150, 600):
-            held, width = 0, 0.0
+            held = 0
+            width = 0.0
             for number in range(count):
                 generator = np.random.default_rng([number, length, round(100 * rho), 7])
                 values = autoregression(generator, length, rho)
-                start, end = round(length * 0.4), round(length * 0.7)
+                start = round(length * 0.4)
+                end = round(length * 0.7)
                 values[start:end] += 3.0
                 series = _series(values)
                 effect = impact_by_time("x", "", series, series.times[start], series.times[end]).effect

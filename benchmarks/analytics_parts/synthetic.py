@@ -231,7 +231,8 @@ def main(arguments: list[str]) -> None:
     for number, (name, make) in enumerate(KINDS.items()):
         if not name.startswith(chosen.only):
             continue
-        tally, quiet = Tally(), Tally()
+        tally = Tally()
+        quiet = Tally()
         for seed in range(chosen.seed, chosen.seed + chosen.series // (2 if "minute" in name else 1)):
             tally.add(make(np.random.default_rng([number, seed]), 0))
         weeks = max(1, chosen.weeks // (1 if make is not cascade else 5))  # eight services at six steps a minute each

@@ -37,7 +37,8 @@ def main(arguments: Sequence[str]) -> None:
     parser.add_argument("--series", type=int, default=400, help="of each kind (default 400)")
     parser.add_argument("--seed", type=int, default=SEED, help="another one gives series never seen before")
     given = parser.parse_args(arguments)
-    count, seed = given.series, given.seed
+    count = given.series
+    seed = given.seed
     rng = np.random.default_rng(seed)
     cells = []
     for length, share in LENGTHS.items():
@@ -99,16 +100,19 @@ def false_positives(length: int, rho: float, seed: int) -> str:
 
 def _calibration(rng: np.random.Generator, count: int) -> Iterator[dict[str, Any]]:
     """Slopes of all sizes, up and down: of the series said to rise with a probability, that share is to rise."""
-    said, rose = [], []
+    said = []
+    rose = []
     while len(said) < count:
-        length, rho = int(rng.integers(60, 300)), float(rng.choice(RHOS))
+        length = int(rng.integers(60, 300))
+        rho = float(rng.choice(RHOS))
         slope = float(rng.normal(0.0, 2.0))
         places = np.arange(float(length))
         verdict = least_squares(places, _noise(rng, length, rho) + slope * places / length)
         if verdict.autocorrelation.effective_size >= MIN_EFFECTIVE_SIZE:
             said.append(verdict.probability_rising)
             rose.append(slope > 0)
-    probability, truth = np.array(said), np.array(rose)
+    probability = np.array(said)
+    truth = np.array(rose)
     edges = (0.0, 0.025, 0.1, 0.25, 0.5, 0.75, 0.9, 0.975, 1.0)
     for low, high in itertools.pairwise(edges):
         within = (probability >= low) & (probability <= high)

@@ -57,7 +57,9 @@ def pack(folder: Path, name: str, file: Path, config: Json) -> None:
 
 def _timeless(member: tarfile.TarInfo) -> tarfile.TarInfo:
     """The same files make the same image, whoever packs them and whenever."""
-    member.mtime, member.uname, member.gname = 0, "", ""
+    member.mtime = 0
+    member.uname = ""
+    member.gname = ""
     return member
 
 

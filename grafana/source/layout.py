@@ -51,7 +51,8 @@ def dashboard(name: str, purpose: str, rows: Sequence[Row], variables: Sequence[
 def _placed(rows: Sequence[Row]) -> list[dict[str, Any]]:
     """The panels with positions, each row under the one before. A closed row holds its panels, as Grafana wants it."""
     placed: list[dict[str, Any]] = []
-    top, number = 0, 0
+    top = 0
+    number = 0
     for row in rows:
         number += 1
         heading = {"type": "row", "id": number, "title": row.title, "collapsed": not row.open, "panels": []}
@@ -59,13 +60,17 @@ def _placed(rows: Sequence[Row]) -> list[dict[str, Any]]:
         placed.append(heading)
         top += 1
         inside: list[dict[str, Any]] = []
-        left, height = 0, 0
+        left = 0
+        height = 0
         for panel in row.panels:
             if left + panel.width > COLUMNS:
-                top, left, height = top + height, 0, 0
+                top = top + height
+                left = 0
+                height = 0
             number += 1
             inside.append(_drawn(panel, number, left, top))
-            left, height = left + panel.width, max(height, panel.height)
+            left = left + panel.width
+            height = max(height, panel.height)
         top += height
         if row.open:
             placed += inside

@@ -93,7 +93,8 @@ async def take_snapshot(data: Path) -> None:
 
 def make(root: Path, target: Path) -> None:
     """Run a peer, and keep what it leaves."""
-    cluster, upstream = Cluster(root), Upstream()
+    cluster = Cluster(root)
+    upstream = Upstream()
     shop = Shop(cluster, upstream)
     try:
         shop.start(1)

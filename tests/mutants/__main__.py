@@ -29,7 +29,8 @@ def copy_checkout(target: Path) -> None:
     """Everything that git tracks, as it is in the working tree."""
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, check=True, capture_output=True, text=True)
     for name in filter(None, listed.stdout.split("\0")):
-        source, copy = ROOT / name, target / name
+        source = ROOT / name
+        copy = target / name
         copy.parent.mkdir(parents=True, exist_ok=True)
         if source.is_symlink():
             copy.symlink_to(os.readlink(source))
@@ -85,7 +86,8 @@ def main(names: list[str]) -> int:
         print(f"{'mechanism':64} {'seconds':>7}  caught by")
 
         def tried(mutant: Mutant) -> tuple[str, float]:
-            checkout, began = free.get(), time.monotonic()
+            checkout = free.get()
+            began = time.monotonic()
             try:
                 return try_mutant(mutant, checkout), time.monotonic() - began
             finally:

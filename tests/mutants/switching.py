@@ -12,7 +12,8 @@ def switched_off(source: str, mutant: Mutant) -> str:
     scope: ast.AST = ast.parse(source)
     for name in filter(None, mutant.function.partition(":")[2].split(".")):
         scope = next(node for node in ast.walk(scope) if getattr(node, "name", None) == name)
-    words, becomes = set(mutant.part.split()), mutant.becomes
+    words = set(mutant.part.split())
+    becomes = mutant.becomes
     found = _smallest(scope, words, statement=not _is_expression(becomes)) if words else scope
     if found is None:
         raise LookupError(f"{mutant.name}: found nothing in {mutant.function} that mentions {mutant.part}")

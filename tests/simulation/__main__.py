@@ -28,7 +28,9 @@ def run_many(seeds: range, seconds: float, again: int) -> int:
     """Run the seeds in parallel, and every `again`-th once more in a process with another hash seed, which has to give
     the same trace. Tells what was tried and which seeds failed.
     """
-    began, failed, simulated = time.monotonic(), [], 0.0
+    began = time.monotonic()
+    failed = []
+    simulated = 0.0
     counts: Counter[str] = Counter()
     reports = _reports(PROCESSES, "1", seeds, seconds)
     repeated = _reports(max(1, PROCESSES // again), "2", seeds[::again], seconds)

@@ -29,7 +29,9 @@ class Machine:
     """Implements `raftchaos.clock.Clock` for its processes. All instants it is asked for are its own."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
-        self.cluster, self.name, self.folder = cluster, name, folder
+        self.cluster = cluster
+        self.name = name
+        self.folder = folder
         self.world: World = cluster.world
         self.chance = self.world.chance(f"machine {name}")
         self.offset = self.chance.uniform(100.0, 1_000.0)
@@ -271,7 +273,8 @@ class Machine:
 
     def _power_off(self) -> None:
         if self.proxy is not None:
-            self.proxy.dead, self.proxy = True, None
+            self.proxy.dead = True
+            self.proxy = None
         if self.reaper is not None:
             self.reaper.end()
         if self.main is not None:
@@ -281,7 +284,8 @@ class Machine:
 
     def _power_on(self) -> None:
         self.offset = self.chance.uniform(5.0, 20.0) - self.rate * self.world.now
-        self.able_since, self.off = self.boot(), False
+        self.able_since = self.boot()
+        self.off = False
         if self.main is not None:
             self.main_gone(self.main)
         self.look_who_is_able()
@@ -338,7 +342,8 @@ class Machine:
         if not again:
             self.world.note(self.name, f"INJECT {effect.key}")
             self.cluster.checks.injected(self, effect)
-            trap, self.trap = self.trap, None
+            trap = self.trap
+            self.trap = None
             if trap is not None:
                 self.world.at(0.0, trap)
 
@@ -346,7 +351,8 @@ class Machine:
         """Something that cannot be reverted is done now."""
         self.world.note(self.name, f"STRIKE {key}")
         self.cluster.checks.faults.struck(self, key)
-        trap, self.trap = self.trap, None
+        trap = self.trap
+        self.trap = None
         if trap is not None:
             self.world.at(0.0, trap)
 

@@ -26,10 +26,13 @@ class Nemesis:
     """Makes trouble from `begin` until `end`, and puts everything right at the end."""
 
     def __init__(self, cluster: Cluster, *, every: float = 0.6, removals: bool = False) -> None:
-        self._cluster, self._world, self._network = cluster, cluster.world, cluster.network
+        self._cluster = cluster
+        self._world = cluster.world
+        self._network = cluster.network
         self._chance = cluster.world.chance("nemesis")
         self._sickness = cluster.world.chance("service")
-        self._every, self._removals = every, removals
+        self._every = every
+        self._removals = removals
         self._working = False
         self.deeds: dict[str, int] = {}
 
@@ -118,7 +121,8 @@ class Nemesis:
             self._cut("alone", names[:1], names[1:], apart(names[:1], names[1:]))
             return
         split = self._chance.randint(1, len(names) - 1)
-        one, other = names[:split], names[split:]
+        one = names[:split]
+        other = names[split:]
         kind = self._chance.choice(("halves", "halves", "one way", "bridge", "ring", "pair"))
         if kind == "bridge":  # the first of one side reaches everybody
             pairs = apart(one[1:], other)
@@ -242,7 +246,8 @@ class Nemesis:
     def _promote(self) -> None:
         peers = list(self._cluster.peers())
         if peers:
-            name, peer = self._chance.choice(self._observers()), self._chance.choice(peers)
+            name = self._chance.choice(self._observers())
+            peer = self._chance.choice(peers)
             self._world.note("user", f"promote {name} at {peer.name}")
             peer.run(promote(self._cluster, peer, name))
 

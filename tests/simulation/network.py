@@ -43,9 +43,12 @@ class Socket(asyncio.Transport):
 
     def __init__(self, network: Network, loop: ProcessLoop, protocol: asyncio.Protocol, here: str, there: str) -> None:
         super().__init__()
-        self.loop, self.here, self.there = loop, here, there
+        self.loop = loop
+        self.here = here
+        self.there = there
         self.other: Socket | None = None
-        self._network, self._protocol = network, protocol
+        self._network = network
+        self._protocol = protocol
         self._closing = False
         self._ended = False
         self._held: deque[bytes | _End] = deque()
@@ -112,7 +115,8 @@ class Socket(asyncio.Transport):
             if self._held:
                 self._network.world.at(0.01, self.path_is_back)
             return
-        held, self._held = self._held, deque()
+        held = self._held
+        self._held = deque()
         for what in held:
             self._send(what)
 
@@ -148,7 +152,9 @@ class Listener:
     sockets: tuple[()] = ()
 
     def __init__(self, network: Network, loop: ProcessLoop, address: str, factory: Callable[[], Any]) -> None:
-        self.loop, self.address, self.factory = loop, address, factory
+        self.loop = loop
+        self.address = address
+        self.factory = factory
         self._network = network
 
     def close(self) -> None:
@@ -185,7 +191,8 @@ class Network:
 
     def cut(self, pairs: set[tuple[str, str]]) -> None:
         """From now on nothing gets from the first of each pair to the second; every other path is whole."""
-        healed, self._cut = self._cut - pairs, set(pairs)
+        healed = self._cut - pairs
+        self._cut = set(pairs)
         for socket in list(self._sockets):
             if (socket.here, socket.there) in healed:
                 self.world.at(self._chance.uniform(0.01, 0.2), socket.path_is_back)
@@ -201,7 +208,8 @@ class Network:
 
     async def connect(self, loop: ProcessLoop, address: str, factory: Callable[[], Any]) -> tuple[Socket, Any]:
         """Connect, or hang as long as the way is cut. Raises ConnectionRefusedError."""
-        here, there = loop.machine, address.rpartition(":")[0]
+        here = loop.machine
+        there = address.rpartition(":")[0]
         await asyncio.sleep(self.delay(here, there, 0) + self.delay(there, here, 0))
         if self.is_cut(here, there) or self.is_cut(there, here):
             await loop.create_future()  # nobody answers: the attempt is given up by whoever made it
@@ -211,7 +219,8 @@ class Network:
         protocol = factory()
         mine = Socket(self, loop, protocol, here, there)
         theirs = Socket(self, listener.loop, listener.factory, there, here)  # type: ignore[arg-type]
-        mine.other, theirs.other = theirs, mine
+        mine.other = theirs
+        theirs.other = mine
         self._sockets[mine] = self._sockets[theirs] = None
         listener.loop.call_soon(self._accept, theirs, listener)
         protocol.connection_made(mine)

@@ -55,7 +55,8 @@ if TYPE_CHECKING:
     from tests.simulation.machine import Machine
 
 CLUSTER = "simulated"
-STOPPED, REMOVED = "it was stopped", "it was removed"
+STOPPED = "it was stopped"
+REMOVED = "it was removed"
 
 
 class _Unasked:
@@ -89,7 +90,9 @@ class PeerProcess:
     """One incarnation. Everything that it does happens on its loop."""
 
     def __init__(self, machine: Machine) -> None:
-        self.machine, self.name, self.incarnation = machine, machine.name, machine.incarnation
+        self.machine = machine
+        self.name = machine.name
+        self.incarnation = machine.incarnation
         self.started = False
         self.ending = ""
         """Why it ended by itself, if it may."""
@@ -157,7 +160,9 @@ class PeerProcess:
 
     def _assemble(self, members: dict[str, str] | None) -> None:
         """`members` are those of the cluster that this machine has just been let into; None if it knows them."""
-        machine, name, incarnation = self.machine, self.name, self.incarnation
+        machine = self.machine
+        name = self.name
+        incarnation = self.incarnation
         world = machine.world
         config = ReplicaConfig(
             name=name,

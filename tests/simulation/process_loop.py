@@ -36,12 +36,14 @@ class _Handle:
 
     def __init__(self, callback: Callable[..., Any], args: tuple[Any, ...], context: Any, due: float = 0.0) -> None:
         self.callback: Callable[..., Any] | None = callback
-        self.args, self.due = args, due
+        self.args = args
+        self.due = due
         self.context = contextvars.copy_context() if context is None else context
 
     def cancel(self) -> None:
         """It is passed over when it is due."""
-        self.callback, self.args = None, ()
+        self.callback = None
+        self.args = ()
 
     def cancelled(self) -> bool:
         return self.callback is None
@@ -86,14 +88,19 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         crashed: Callable[[BaseException | str], None],
     ) -> None:
         """Its time is `offset + rate * true time`. `crashed` is told of exceptions that nobody handles."""
-        self.world, self.network, self.machine = world, network, machine
+        self.world = world
+        self.network = network
+        self.machine = machine
         self.frozen = False
         self.dead = False
         self.thawed_at = 0.0
         self.after_turn: Callable[[], None] = lambda: None
         self.slowest_disk: Callable[[], float] = lambda: 0.004
         """Seconds that work in a thread takes at most now."""
-        self._offset, self._rate, self._chance, self._crashed = offset, rate, chance, crashed
+        self._offset = offset
+        self._rate = rate
+        self._chance = chance
+        self._crashed = crashed
         self._ready: deque[_Handle] = deque()
         self._timers: list[tuple[float, int, _Handle]] = []
         self._count = 0
@@ -124,17 +131,20 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     def _turn(self, due: float) -> None:
         if due != self._due or self.dead:
             return  # an earlier turn was asked for meanwhile, and has taken place
-        self._due, self._idle = math.inf, -math.inf
+        self._due = math.inf
+        self._idle = -math.inf
         if self.frozen:
             return
-        ready, timers = self._ready, self._timers
+        ready = self._ready
+        timers = self._timers
         now = self._offset + self._rate * due + RESOLUTION
         while timers and timers[0][0] <= now:
             handle = heapq.heappop(timers)[2]
             if handle.callback is not None:
                 ready.append(handle)
         if ready:
-            self._turning, self._called = True, False
+            self._turning = True
+            self._called = False
             self._run_ready(ROUNDS)
             self._turning = False
             self.after_turn()
@@ -205,7 +215,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
     def finish_threads(self) -> None:
         """What threads were doing has just been done, or is never begun."""
-        threads, self._threads = self._threads, {}
+        threads = self._threads
+        self._threads = {}
         for work in threads.values():
             if self._chance.random() < 0.5:
                 with contextlib.suppress(Exception):

@@ -63,7 +63,8 @@ class ProxyProcess(FakeDataPlane):
     def thaw(self) -> None:
         """SIGCONT."""
         self.frozen = False
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for request in waiting:
             request()
 
@@ -173,15 +174,16 @@ class ProxyLink:
             await asyncio.wait([answer], timeout=0.1)
         return answer.result()
 
-    async def inject(self, fault: FaultSpec) -> None:
+    async def inject(self, wanted: FaultSpec) -> None:
         """Put a fault on a proxy. It is wanted until a revert, whatever becomes of this call."""
-        run, proxy = fault.key, fault.proxy
-        self._wanted[run] = (fault.fault, proxy)
-        self._lease_end = max(self._lease_end, fault.lease_end)
+        run = wanted.key
+        proxy = wanted.proxy
+        self._wanted[run] = (wanted.fault, proxy)
+        self._lease_end = max(self._lease_end, wanted.lease_end)
         effect = self._machine.prepared(run, f"proxy:{proxy}", "proxy")
 
         def put(process: ProxyProcess) -> bool:
-            on = process.put(run, fault.fault, proxy, fault.lease_end)
+            on = process.put(run, wanted.fault, proxy, wanted.lease_end)
             if on:
                 self._machine.began(effect)
             return on
@@ -215,9 +217,9 @@ class ProxyLink:
         """Drop the counters."""
         self._effects.pop(run, None)
 
-    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Give the process an assignment, and ask what it has seen."""
-        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, assignment))
+    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
+        """Give the process a deal, and ask what it has seen."""
+        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, deal))
         return seen
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:

@@ -172,7 +172,8 @@ class ReaperLink:
     """Main's side for one life of main: keeps a reaper running; implements `faults.runtime.executor.ReaperState`."""
 
     def __init__(self, machine: Machine, main: PeerProcess) -> None:
-        self._machine, self._main = machine, main
+        self._machine = machine
+        self._main = main
         self._present: ReaperProcess | None = None
         self._wanted_end = 0.0
         self._known_end = 0.0
@@ -216,7 +217,8 @@ class ReaperLink:
         if reaper is None:
             reaper = self._machine.start_reaper(self._wanted_end)
         if reaper.watched is self._main:
-            self._present, self._known_end = reaper, reaper.lease_end
+            self._present = reaper
+            self._known_end = reaper.lease_end
         elif reaper.runs and reaper.retire():
             await self._machine.wait(0.02, 0.1)
             reaper.end()
@@ -224,7 +226,8 @@ class ReaperLink:
             reaper.end()  # it does not answer: main kills it
 
     async def _tell(self, on_change: Callable[[], None]) -> None:
-        reaper, end = self._present, self._wanted_end
+        reaper = self._present
+        end = self._wanted_end
         assert reaper is not None
         await self._machine.wait(0.0002, 0.005)
         if not reaper.runs:

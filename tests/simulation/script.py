@@ -98,7 +98,8 @@ class Script:
         voters, observers, *_ = (int(word) for word in [*blocks[0].command.split()[1:], "0"])
         cluster = self._cluster = Cluster(self.world, voters, observers=observers, drift=False)
         cluster.restart_after = None
-        actions, views = Actions(cluster), Views(cluster)
+        actions = Actions(cluster)
+        views = Views(cluster)
         played = []
         with cluster:
             for block in blocks:

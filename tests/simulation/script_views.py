@@ -65,7 +65,8 @@ class Views:
                 node = self._state.nodes.get(name)
                 found = ["unknown"] if node is None else [str(node.status), *(["drained"] if node.drained else [])]
             case [("halted" | "running") as wanted_word]:
-                wanted, found = [wanted_word], ["halted" if self._state.halted else "running"]
+                wanted = [wanted_word]
+                found = ["halted" if self._state.halted else "running"]
             case ["leader", *wanted]:
                 leader = self._cluster.leader()
                 found = ["none" if leader is None else leader.name]

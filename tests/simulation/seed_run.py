@@ -48,12 +48,14 @@ class SeedRun:
     """One run of one seed."""
 
     def __init__(self, seed: int, seconds: float) -> None:
-        self.seed, self.seconds = seed, seconds
+        self.seed = seed
+        self.seconds = seconds
         self.world = World(seed)
         chance = self.world.chance("plan")
         self.size = chance.choice((3, 3, 3, 3, 4, 5))
         self.observers = self.world.chance("observers").choice((0, 0, 0, 1, 2))
-        unruly, timeouts = chance.choice((0.0, 0.0, 0.02)), chance.choice(TIMEOUTS)
+        unruly = chance.choice((0.0, 0.0, 0.02))
+        timeouts = chance.choice(TIMEOUTS)
         kept = chance.choice((25, 60, ALL))
         self.cluster = Cluster(
             self.world,

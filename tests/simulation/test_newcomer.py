@@ -8,7 +8,8 @@ from tests.simulation.script_actions import Actions
 from tests.simulation.workload import remove
 from tests.simulation.world import World
 
-PIECES, PIECE = 3, 300_000
+PIECES = 3
+PIECE = 300_000
 """Entries, and the bytes in each: more than one message takes."""
 NAME = "n4"
 
@@ -16,7 +17,8 @@ NAME = "n4"
 def test_a_newcomer_does_not_end_because_of_what_it_reads_of_the_removed_one() -> None:
     world = World("a newcomer")
     with Cluster(world, 4) as cluster:
-        actions, machine = Actions(cluster), cluster.machines[NAME]
+        actions = Actions(cluster)
+        machine = cluster.machines[NAME]
         assert world.run(10, actions.ready), world.trace
         actions.hand_over("n1")
         assert world.run(10, lambda: actions.leads("n1")), world.trace

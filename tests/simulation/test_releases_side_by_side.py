@@ -15,8 +15,10 @@ from tests.simulation.peer import PeerProcess
 from tests.simulation.script_actions import Actions, parse
 from tests.simulation.world import World
 
-OLD, NEW = "0.9.9", "0.10.0"
-LEADER, OLDER = "n1", "n3"
+OLD = "0.9.9"
+NEW = "0.10.0"
+LEADER = "n1"
+OLDER = "n3"
 
 
 @pytest.fixture

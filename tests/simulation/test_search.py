@@ -44,19 +44,22 @@ class Customers:
     def __init__(self, world: World) -> None:
         self._world = world
         self._tickets: deque[TrialToken] = deque()
-        self._dealt_at, self._count = 0.0, 0
+        self._dealt_at = 0.0
+        self._count = 0
         self.used: list[tuple[float, TrialToken]] = []
 
     def __call__(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
         now = self._world.now
-        requests, self._count = min(int(now * RATE) - self._count, RATE), int(now * RATE)
+        requests = min(int(now * RATE) - self._count, RATE)
+        self._count = int(now * RATE)
         valid = now - self._dealt_at < limits.TRIAL_LIFETIME
         used = [self._tickets.popleft() for _ in range(min(requests, len(self._tickets)) * valid)]
         self.used += [(now, ticket) for ticket in used]
         unused: tuple[int, ...] = ()
         if deal is not None:
             unused = tuple(ticket.number for ticket in self._tickets)
-            self._tickets, self._dealt_at = deque(ticket for hand in deal.endpoints for ticket in hand.tokens), now
+            self._tickets = deque(ticket for hand in deal.endpoints for ticket in hand.tokens)
+            self._dealt_at = now
         return TrialReport(
             outcomes=tuple(
                 TrialOutcome(one.number, ResponseClass.FAILED if one.faults == DOWN else ResponseClass.SERVED, 5.0)
@@ -75,7 +78,8 @@ def told(world: World) -> str:
 
 def begin(cluster: Cluster) -> list[Customers]:
     """Submits the search as the task t."""
-    actions, world = Actions(cluster), cluster.world
+    actions = Actions(cluster)
+    world = cluster.world
     assert world.run(10, lambda: actions.ready() and cluster.leader() is not None), told(world)
     customers = [Customers(world) for _ in cluster.machines]
     for machine, theirs in zip(cluster.machines.values(), customers, strict=True):
@@ -150,7 +154,8 @@ def test_it_does_not_stall_on_a_busy_machine(
     monkeypatch: pytest.MonkeyPatch, who: type, name: str, bursts: list[int]
 ) -> None:
     """Messages come several at once, and a duel would wait for each ticket that is lost or never used."""
-    take, waiting = getattr(who, name), defaultdict[object, list[object]](list)
+    take = getattr(who, name)
+    waiting = defaultdict[object, list[object]](list)
     sizes = defaultdict[object, deque[int]](lambda: deque(bursts))
 
     def in_bursts(receiver: object, sender: str, message: object) -> None:

@@ -62,14 +62,16 @@ class Workload:
 
     def __init__(self, cluster: Cluster, *, every: float = 0.25, burden: float = 0.1) -> None:
         """One action every so many seconds; `burden` is the part of them that only makes the log grow."""
-        self._cluster, self._world = cluster, cluster.world
+        self._cluster = cluster
+        self._world = cluster.world
         self._chance = cluster.world.chance("users")
         self._probes = cluster.world.chance("probes")
         self._strikes = cluster.world.chance("strikes")
         self._flows = cluster.world.chance("flows")
         self._conditions = cluster.world.chance("conditions")
         self._schedules = cluster.world.chance("schedules")
-        self._every, self._burden = every, burden
+        self._every = every
+        self._burden = burden
         self._history = cluster.checks.history
         self._sessions = [Session(f"client {number}") for number in range(SESSIONS)]
         self._tasks = 0
@@ -174,7 +176,8 @@ class Workload:
 
     def _schedule(self, peer: PeerProcess) -> None:
         """An experiment that is due about every two seconds, by clocks that go differently and are set."""
-        chance, name = self._schedules, f"every{self._count}"
+        chance = self._schedules
+        name = f"every{self._count}"
         schedule = Schedule(
             name,
             self.orchestration(name),

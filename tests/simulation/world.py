@@ -48,7 +48,8 @@ class World:
 
     def run(self, until: float, condition: Callable[[], bool] | None = None) -> bool:
         """Let time pass until then, until the condition holds or until something is violated. True if it holds."""
-        queue, pack = self._queue, struct.Struct("<d").pack
+        queue = self._queue
+        pack = struct.Struct("<d").pack
         while not self.violations:
             if condition is not None and condition():
                 return True

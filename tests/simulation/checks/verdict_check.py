@@ -28,7 +28,8 @@ class VerdictCheck:
 
     def look(self) -> None:
         """At the newest state that any peer has."""
-        state, world = self._cluster.checks.state.state, self._cluster.world
+        state = self._cluster.checks.state.state
+        world = self._cluster.world
         for name, task in state.tasks.items():
             if task.orchestration.steady_state:
                 self._begun.setdefault(name, world.now)
@@ -38,7 +39,8 @@ class VerdictCheck:
             self._judge(name, self._begun.pop(name), self._faulty.pop(name, (0.0, 0.0)))
 
     def _judge(self, name: str, begun: float, faulty: tuple[float, float]) -> None:
-        ended, service = decode_summary(self._cluster.checks.state.state.finished_tasks[name]), self._cluster.service
+        ended = decode_summary(self._cluster.checks.state.state.finished_tasks[name])
+        service = self._cluster.service
         broke = ended.explanation.category is ReasonCategory.STEADY_STATE
         self.judged += ended.verdict is Verdict.PASSED or broke
         sick = service.longest(*faulty, well=False)
