@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Writes the data directories of this release, which later releases must be able to go on from.
+"""Write this release's data directories, which later releases must be able to open.
 
-python tests/data/make.py        writes tests/data/VERSION; refuses to overwrite what is there
+`python tests/data/make.py` writes tests/data/VERSION and refuses to overwrite it.
 
-`log` is the data directory of a peer whose Raft log holds everything, `snapshot` the same after a snapshot was taken,
-`cluster.backup` what `raftchaos backup` saved, `expected.json` what the peer showed of its tasks.
+`log` is the data directory of a peer whose Raft log holds all entries, and `snapshot` is the same after a snapshot.
+`cluster.backup` is the output of `raftchaos backup`, and `expected.json` holds the tasks as the peer reported them.
 """
 
 from __future__ import annotations
@@ -28,34 +28,36 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
 
-SHOWN = ("id", "name", "status", "verdict", "reason")
-LEFT_OUT = (
+TASK_FIELDS = ("id", "name", "status", "verdict", "reason")
+EXCLUDED_FILES = (
     "*.sock",
     "proxy",
     "main",
     "audit",
     "*.pysyncobj",
     "identity",
-)  # the last holds keys, and a peer makes new ones
+)  # "identity" holds keys, and a peer creates new ones.
 
 
-def tasks(cluster: Cluster, shop: Shop) -> None:
-    """Tasks that were done, were cancelled, found nobody, were halted, and one that waits until its deadline."""
+def create_tasks(cluster: Cluster, shop: Shop) -> None:
+    """Create a completed, a cancelled, a halted and a paused task, and one without targets."""
     peer = cluster["node-1"]
-    here = {"names": ["node-1"]}
-    cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)], here), id="done"), 30)
-    long = orchestration("sequential", [outage("long", 300)], here)
-    cluster.submit(long, id="cancelled")
+    targets = {"names": ["node-1"]}
+    cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)], targets), id="done"), 30)
+    long_experiment = orchestration("sequential", [outage("long", 300)], targets)
+    cluster.submit(long_experiment, id="cancelled")
     wait_until(lambda: peer.get("/api/v1/tasks/cancelled")["status"] == "running", 10, "it runs")
     peer.post("/api/v1/tasks/cancelled/cancel", {"reason": "enough"})
     cluster.wait_task("cancelled", 30)
-    cluster.submit(long, id="halted")
+    cluster.submit(long_experiment, id="halted")
     peer.post("/api/v1/tasks/halted/pause")
     peer.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
     cluster.wait_task("halted", 30)
     peer.post("/api/v1/resume", {})
-    nobody = orchestration("leaderAssigned", [outage("one", 1)], {"selector": {"no": "node"}, "onNoTargets": "skip"})
-    cluster.wait_task(cluster.submit(nobody, id="nobody"), 30)
+    without_targets = orchestration(
+        "leaderAssigned", [outage("one", 1)], {"selector": {"no": "node"}, "onNoTargets": "skip"}
+    )
+    cluster.wait_task(cluster.submit(without_targets, id="nobody"), 30)
     cluster.submit(orchestration("peerToPeer", [outage("one", 5)], safety={"deadlineSeconds": 60}), id="paused")
     peer.post("/api/v1/tasks/paused/pause")
     shop.close()
@@ -64,7 +66,7 @@ def tasks(cluster: Cluster, shop: Shop) -> None:
 
 
 async def take_snapshot(data: Path) -> None:
-    """As the peer does it when its log has grown."""
+    """Take a snapshot, as a peer does when its log has grown."""
     directory = DataDirectory(data)
     identity = directory.identity
     assert identity is not None
@@ -92,30 +94,33 @@ async def take_snapshot(data: Path) -> None:
 
 
 def make(root: Path, target: Path) -> None:
-    """Run a peer, and keep what it leaves."""
+    """Run a peer and save its files in `target`."""
     cluster = Cluster(root)
     upstream = Upstream()
     shop = Shop(cluster, upstream)
     try:
         shop.start(1)
-        tasks(cluster, shop)
+        create_tasks(cluster, shop)
         peer = cluster["node-1"]
         views: list[dict[str, Any]] = peer.get("/api/v1/tasks")["tasks"]
-        expected = {"index": peer.status()["index"], "tasks": [{key: view[key] for key in SHOWN} for view in views]}
-        words = ("-m", "raftchaos.cli.main", "backup", str(target / "cluster.backup"))
-        subprocess.run([sys.executable, *words, "--peer", f"127.0.0.1:{peer.api}"], check=True)
+        expected = {
+            "index": peer.status()["index"],
+            "tasks": [{key: view[key] for key in TASK_FIELDS} for view in views],
+        }
+        arguments = ("-m", "raftchaos.cli.main", "backup", str(target / "cluster.backup"))
+        subprocess.run([sys.executable, *arguments, "--peer", f"127.0.0.1:{peer.api}"], check=True)
         assert peer.stop() == 0, peer.output()
     finally:
         cluster.end()
         upstream.close()
     (target / "expected.json").write_text(json.dumps(expected, indent=2, sort_keys=True) + "\n")
-    shutil.copytree(peer.data, target / "log", ignore=shutil.ignore_patterns(*LEFT_OUT))
+    shutil.copytree(peer.data, target / "log", ignore=shutil.ignore_patterns(*EXCLUDED_FILES))
     shutil.copytree(target / "log", target / "snapshot")
     asyncio.run(take_snapshot(target / "snapshot"))
 
 
 def main() -> None:
-    """Refuses to overwrite: what a release wrote never changes."""
+    """Write the data of this release. Existing data must never change, so it is not overwritten."""
     target = Path(__file__).parent / VERSION
     target.mkdir()
     with tempfile.TemporaryDirectory() as root:

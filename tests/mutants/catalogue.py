@@ -1,4 +1,4 @@
-"""The mechanisms that protect the guarantees, each with what switches it off and the tests that notice."""
+"""The mechanisms that protect the guarantees, each with a mutation and the tests that catch it."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A mechanism is found by its names, so its lines may change.
+    """A mutation that disables one mechanism. It locates code by names, so the lines may change.
 
-    `part` is the smallest condition in the function that mentions all these words, the first if there are several. If
-    `becomes` is a statement, it is the smallest statement. Without words it is all that the function does.
+    `part` lists words. The mutation replaces the first innermost condition in the function that mentions all of them,
+    or the innermost statement if `becomes` is a statement. An empty `part` selects the function's whole body.
     """
 
     name: str
     function: str
-    """As MODULE:CLASS.METHOD, in `raftchaos`; without a function it is the whole module."""
+    """The location within `raftchaos`, as MODULE:CLASS.METHOD. MODULE alone selects the whole module."""
     part: str
     tests: str
-    """In `tests`, with spaces between them; at least one fails without the mechanism."""
+    """Space-separated paths within `tests`. At least one of these tests fails with the mutation."""
     becomes: str = "False"
-    """What stands in the place of the part."""
+    """The code that replaces the part."""
 
     @property
     def file(self) -> str:
-        """Of the module, in the checkout."""
+        """The module's path in the checkout."""
         return f"raftchaos/{self.function.partition(':')[0].replace('.', '/')}.py"
 
 
@@ -39,7 +39,7 @@ ELECTIONS = "unit/consensus/test_elections.py"
 FLOW_CONTROL = "unit/consensus/test_flow_control.py"
 STORAGE = "unit/consensus/test_wal.py"
 RECOVERY = "unit/consensus/test_data_loss_recovery.py"
-TRANSCRIPT = "simulation/test_transcripts.py::test_it_comes_out_as_written"
+TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
 JUDGED = "unit/core/test_steady_state.py unit/core/test_traffic_verdicts.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"

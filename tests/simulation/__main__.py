@@ -1,7 +1,7 @@
-"""Runs seeds: `python -m tests.simulation --seeds 1000`, or one of them again: `python -m tests.simulation --seed 17`.
+"""Run many seeds (`python -m tests.simulation --seeds 1000`), or repeat one (`--seed 17`).
 
-Exit code 0 if nothing was violated. A failing seed is printed with the end of its trace; running it again gives the
-same trace, in any process.
+The exit code is 0 if no invariant was violated. A failing seed is printed with the end of its trace. Running it again
+gives the same trace, in any process.
 """
 
 from __future__ import annotations
@@ -21,29 +21,30 @@ from tests.simulation.seeds import run_seed, run_seed_briefly
 SECONDS = 60.0
 PROCESSES = 2
 BATCH = 400
-TRACE_SHOWN = 120
+TRACE_TAIL_LINES = 120
 
 
-def run_many(seeds: range, seconds: float, again: int) -> int:
-    """Run the seeds in parallel, and every `again`-th once more in a process with another hash seed, which has to give
-    the same trace. Tells what was tried and which seeds failed.
+def run_many(seeds: range, seconds: float, repeat_every: int) -> int:
+    """Run the seeds in parallel, and print what was exercised and which seeds failed.
+
+    Every `repeat_every`-th seed runs again in a process with another hash seed, and must give the same trace.
     """
-    began = time.monotonic()
+    started_at = time.monotonic()
     failed = []
     simulated = 0.0
     counts: Counter[str] = Counter()
     reports = _reports(PROCESSES, "1", seeds, seconds)
-    repeated = _reports(max(1, PROCESSES // again), "2", seeds[::again], seconds)
+    repeated = _reports(max(1, PROCESSES // repeat_every), "2", seeds[::repeat_every], seconds)
     for number, report in enumerate(reports, start=1):
-        if (number - 1) % again == 0 and next(repeated).digest != report.digest:
+        if (number - 1) % repeat_every == 0 and next(repeated).digest != report.digest:
             report.violations.append("a second run of this seed, in another process, went another way")
         simulated += report.seconds
         counts.update(report.counts)
         if report.failed:
             failed.append(report.seed)
-            tell(report, TRACE_SHOWN)
+            print_report(report, TRACE_TAIL_LINES)
         if number % 50 == 0 or number == len(seeds):
-            pace = simulated / (time.monotonic() - began)
+            pace = simulated / (time.monotonic() - started_at)
             print(
                 f"{number} seeds, {simulated:.0f} simulated seconds ({pace:.0f} a second), failed: {failed}",
                 flush=True,
@@ -53,25 +54,26 @@ def run_many(seeds: range, seconds: float, again: int) -> int:
 
 
 def _reports(processes: int, hash_seed: str, seeds: range, seconds: float) -> Iterator[Report]:
-    """Reports in the order of the seeds, of processes with this hash seed. They are replaced now and then, since what a
-    seed leaves behind stays in memory.
+    """Yield the reports in the order of the seeds, from worker processes with this hash seed.
+
+    The workers are replaced after each batch, because a finished seed stays in memory.
     """
     for first in range(0, len(seeds), BATCH):
         batch = seeds[first : first + BATCH]
         with ProcessPoolExecutor(processes, get_context("spawn")) as pool:
-            os.environ["PYTHONHASHSEED"] = hash_seed  # the pool's processes start with the next line
+            os.environ["PYTHONHASHSEED"] = hash_seed  # The next line starts the workers, which inherit this.
             yield from pool.map(run_seed_briefly, batch, [seconds] * len(batch), chunksize=1)
 
 
-def tell(report: Report, lines: int) -> None:
-    """A failing seed, for a person to read."""
+def print_report(report: Report, lines: int) -> None:
+    """Print a seed's violations and the last `lines` lines of its trace (0 prints all)."""
     print(f"seed {report.seed}: " + "; ".join(report.violations))
     print("\n".join(report.trace[-lines:] if lines else report.trace))
     print(f"again: make simulate SEED={report.seed}", flush=True)
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """The command."""
+    """Run the command line and return the exit code."""
     parser = argparse.ArgumentParser(prog="tests.simulation", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--seeds", type=int, default=100, help="how many")
     parser.add_argument("--first", type=int, default=1, help="the first of them")
@@ -82,7 +84,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if options.seed is not None:
         report = run_seed(options.seed, options.seconds)
-        tell(report, 0)
+        print_report(report, 0)
         return 1 if report.failed else 0
     seeds = range(options.first, options.first + options.seeds)
     if options.digests:

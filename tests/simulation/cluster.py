@@ -1,4 +1,4 @@
-"""A simulated cluster: machines, their network, the folder that stands for their disks, and the checks."""
+"""A simulated cluster: its machines, their network, the folder that holds their disks, and the checks."""
 
 from __future__ import annotations
 
@@ -16,73 +16,78 @@ from raftchaos.consensus.transport.tcp import TcpNetwork
 from raftchaos.errors import RevertFailed
 from tests.simulation import seams
 from tests.simulation.checks.every_check import Checks
+from tests.simulation.disk import SimulatedDisk
 from tests.simulation.machine import Machine
 from tests.simulation.network import Network
 from tests.simulation.peer import CLUSTER, PeerProcess
-from tests.simulation.platter import Platter
 from tests.simulation.service import Service
 from tests.simulation.world import World
 
-CHECK_EVERY = 0.05  # true seconds between two looks at what is on
-MEMORY = Path("/dev/shm")
+CHECK_INTERVAL_SECONDS = 0.05  # Simulated seconds between two checks of the active faults.
+RAM_DISK = Path("/dev/shm")
 
 
-class Unruly:
-    """What Raft allows and TCP does not: single messages are lost, come twice, or overtake one another."""
+class MessageFaults:
+    """Message faults that Raft tolerates but TCP never causes: loss, duplication and reordering."""
 
-    def __init__(self, world: World, part: float) -> None:
-        self.part = part
-        self._chance = world.chance("unruly")
+    def __init__(self, world: World, probability: float) -> None:
+        self.probability = probability
+        self._rng = world.rng("unruly")
 
-    def spoil(self, transport: TcpNetwork, peer: PeerProcess) -> None:
-        """Stand between the connections of this peer and what it does with their messages."""
+    def install_message_faults(self, transport: TcpNetwork, peer: PeerProcess) -> None:
+        """Intercept the frames that this peer receives."""
         deliver = transport.on_frame
 
-        def unruly(connection: Any, body: bytes) -> bool:
-            fate = self._chance.random()
-            if fate >= 3 * self.part:
+        def deliver_unreliably(connection: Any, body: bytes) -> bool:
+            draw = self._rng.random()
+            if draw >= 3 * self.probability:
                 return deliver(connection, body)
-            if fate >= self.part:
-                peer.loop.call_later(self._chance.uniform(0.001, 0.3), deliver, connection, body)
-            return fate < 2 * self.part or deliver(connection, body)
+            if draw >= self.probability:
+                peer.loop.call_later(self._rng.uniform(0.001, 0.3), deliver, connection, body)
+            return draw < 2 * self.probability or deliver(connection, body)
 
-        transport.on_frame = unruly  # type: ignore[method-assign]
+        transport.on_frame = deliver_unreliably  # type: ignore[method-assign]
 
 
 class Cluster:
-    """`with cluster:` while it is simulated. Machines are called n1, n2, …; the last ones observe."""
+    """A context manager for a simulated cluster. Machines are named n1, n2, …; the last are observers."""
 
     def __init__(
-        self, world: World, voters: int, *, observers: int = 0, drift: bool = True, unruly: float = 0.0, **raft: Any
+        self,
+        world: World,
+        voters: int,
+        *,
+        observers: int = 0,
+        drift: bool = True,
+        message_faults: float = 0.0,
+        **raft: Any,
     ) -> None:
         self.world = world
         self.drift = drift
         self.raft_options: dict[str, Any] = raft
         self.network = Network(world)
-        self.unruly = Unruly(world, unruly)
-        self.platter = Platter()
+        self.message_faults = MessageFaults(world, message_faults)
+        self.disk = SimulatedDisk()
         self.removed: set[str] = set()
-        """Nodes that somebody has asked to remove."""
+        """The nodes whose removal was requested."""
         self.restart_after: tuple[float, float] | None = (0.2, 2.0)
-        """A main that has ended is started again so much later, as a service manager does."""
+        """The range of seconds after which an ended main process is restarted, as by a service manager."""
         self.service = Service(world)
         self.checks = Checks(self)
         self.folder = Path(
-            tempfile.mkdtemp(prefix="raftchaos-sim-", dir=MEMORY if os.access(MEMORY, os.W_OK) else None)
+            tempfile.mkdtemp(prefix="raftchaos-sim-", dir=RAM_DISK if os.access(RAM_DISK, os.W_OK) else None)
         )
         names = [f"n{number}" for number in range(1, voters + observers + 1)]
         self.machines = {name: Machine(self, name, self.folder / name) for name in names}
         for name in names[voters:]:
             self.machines[name].observer = True
-        self._chance = world.chance("cluster")
+        self._rng = world.rng("cluster")
         self._stack = contextlib.ExitStack()
 
     def __enter__(self) -> Cluster:
         self._stack.callback(shutil.rmtree, self.folder, True)
-        self._stack.callback(self.platter.close)
-        self._stack.enter_context(
-            seams.installed(self._proxy_answer, self._undo, self.platter.sync, self._file_identity)
-        )
+        self._stack.callback(self.disk.close)
+        self._stack.enter_context(seams.installed(self._proxy_answer, self._undo, self.disk.sync, self._file_identity))
         entries = [FIRST_ENTRY]
         for name, machine in self.machines.items():
             change = MemberChange(OBSERVER_CHANGE if machine.observer else VOTER_CHANGE, "add", name, f"{name}:7481")
@@ -90,9 +95,9 @@ class Cluster:
         for name, machine in self.machines.items():
             machine.install(member_of=CLUSTER)
             bootstrap.create_files(machine.folder, cluster_id=CLUSTER, name=name, entries=entries)
-            self.platter.sync_all(machine.folder)
-            self.world.at(self._chance.uniform(0.0, 0.2), machine.start_main)
-        self.world.at(CHECK_EVERY, self._look)
+            self.disk.sync_all(machine.folder)
+            self.world.at(self._rng.uniform(0.0, 0.2), machine.start_main)
+        self.world.at(CHECK_INTERVAL_SECONDS, self._check_periodically)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -103,34 +108,34 @@ class Cluster:
                 machine.reaper.end()
         self._stack.close()
 
-    def _look(self) -> None:
-        self.checks.look()
-        self.world.at(CHECK_EVERY, self._look)
+    def _check_periodically(self) -> None:
+        self.checks.check_now()
+        self.world.at(CHECK_INTERVAL_SECONDS, self._check_periodically)
 
-    # ---- what peers ask
+    # ---- callbacks for peers
 
-    def spoil(self, peer: PeerProcess) -> None:
-        """Its messages are lost, repeated and reordered from now on, if this cluster's are."""
-        if self.unruly.part:
-            self.unruly.spoil(peer.replica.network, peer)
+    def install_message_faults(self, peer: PeerProcess) -> None:
+        """Apply the cluster's message faults, if any, to this peer."""
+        if self.message_faults.probability:
+            self.message_faults.install_message_faults(peer.replica.network, peer)
 
     def main_gone(self, machine: Machine) -> None:
-        """Somebody starts it again."""
+        """Schedule the restart of a main process that has ended."""
         if self.restart_after is not None:
-            least, most = self.restart_after
-            slowly = 4.0 if self._chance.random() < 0.15 else 1.0
-            self.world.at(self._chance.uniform(least, most) * slowly, machine.start_main)
+            min_delay, max_delay = self.restart_after
+            slowdown = 4.0 if self._rng.random() < 0.15 else 1.0
+            self.world.at(self._rng.uniform(min_delay, max_delay) * slowdown, machine.start_main)
 
     def _proxy_answer(self, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
-        machine = next(each for each in self.machines.values() if each.proxy_socket == path)
+        machine = next(candidate for candidate in self.machines.values() if candidate.proxy_socket == path)
         proxy = machine.proxy
         if proxy is not None and not proxy.dead and not proxy.runs:
             raise TimeoutError("the proxy process does not answer")
-        gone = proxy is None or proxy.dead
-        effects = {run: {} if proxy is None or gone else proxy.drop(run) for run in request["argument"]}
+        is_gone = proxy is None or proxy.dead
+        effects = {run: {} if proxy is None or is_gone else proxy.drop(run) for run in request["argument"]}
         for run in request["argument"]:
             machine.ended(run, "the reaper")
-        return None if gone else {"result": effects}
+        return None if is_gone else {"result": effects}
 
     def _file_identity(self, descriptor: int) -> str:
         path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
@@ -140,17 +145,17 @@ class Cluster:
         machine = self.machines[str(step["machine"])]
         if machine.undo_fails:
             raise RevertFailed("the simulated machine cannot take it back")
-        return machine.take_off(str(step["key"]), "the reaper")
+        return machine.revert(str(step["key"]), "the reaper")
 
     # ---- views
 
     def peers(self) -> Iterator[PeerProcess]:
-        """Every main that has started and runs."""
+        """Yield every main process that has started and is running."""
         for machine in self.machines.values():
             if machine.main is not None and machine.main.started and machine.main_runs:
                 yield machine.main
 
     def leader(self) -> PeerProcess | None:
-        """Who leads in the highest term, if it is ready to."""
+        """Return the ready leader with the highest term, if there is one."""
         leading = [peer for peer in self.peers() if peer.replica.status().leader_ready]
         return max(leading, key=lambda peer: peer.replica.node.state.term, default=None)

@@ -1,4 +1,4 @@
-"""The one flag of the transcripts."""
+"""The `--rewrite` option of the transcript tests."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """`pytest tests/simulation --rewrite` writes the output of every transcript as it is now; review the diff."""
+    """Add `--rewrite`, which stores the current output in every transcript. Review the diff afterwards."""
     parser.addoption("--rewrite", action="store_true", help="rewrite the transcripts in tests/simulation/testdata")

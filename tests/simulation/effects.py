@@ -1,4 +1,4 @@
-"""What is done to a simulated machine. Whoever checks the guarantees looks here, never at what the product believes."""
+"""Simulated faults and their effects, which are the ground truth for the checks."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ if TYPE_CHECKING:
     from tests.simulation.machine import Machine
 
 BURN = "burn"
-"""A fault that no proxy bears: it stays until main or the reaper takes it back."""
+"""A fault outside the proxies. It stays active until the main process or the reaper reverts it."""
 
 STRIKE = "strike"
-"""A one-shot fault: it is done and over, and must never be done twice."""
+"""A one-shot fault, which cannot be reverted and must never happen twice."""
 
 
 @dataclass
 class Effect:
-    """One fault of one run, on one target of a machine."""
+    """A fault of one run on one target of a machine."""
 
     key: str
     run: str
     target: str
     kind: str
-    """`proxy`: gone with its lease or its process. `process`: stays until somebody takes it back."""
+    """`proxy` ends with its lease or with the data plane. `process` stays until it is reverted."""
     life: int
-    """Incarnation of the main process that did it."""
+    """The incarnation of the main process that injected the fault."""
     epoch: int
-    """The lease that it was done under."""
+    """The epoch of the lease under which the fault was injected."""
     leases: Mapping[int, float]
-    """The ends of that main's leases on this machine's clock; grows while they are renewed."""
+    """The end of each lease of that process, on the machine's clock. Renewals update it."""
     began: float
     touched: int
 
@@ -49,7 +49,7 @@ class BurnParameters(FaultParameters):
 
 
 class BurnFault:
-    """Implements `faults.base.Fault` on a simulated machine, in a random time; may fail in either direction."""
+    """A simulated `faults.base.Fault`. Injecting and reverting take a random time, and both can fail."""
 
     type = BURN
     kind = "continuous"
@@ -61,7 +61,7 @@ class BurnFault:
         self._machine = machine
 
     def unsupported_reason(self) -> str | None:
-        """Every simulated machine can."""
+        """Return None, since every simulated machine supports the fault."""
         return None
 
     def decode(self, parameters: Mapping[str, Any]) -> BurnParameters:
@@ -69,85 +69,85 @@ class BurnFault:
         return convert(parameters, BurnParameters)
 
     def resolve(self, parameters: BurnParameters, node: NodeContext) -> tuple[str, ...]:
-        """The whole machine, or the part of it that the parameters name."""
+        """Return the part of the machine that the parameters name."""
         return (f"burn:{parameters.part}",)
 
     def dry_run(self, parameters: BurnParameters, target: str) -> str | None:
-        """Nobody asks a simulated machine."""
+        """Return None. The simulation makes no dry runs."""
         return None
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """What the reaper does."""
+        """Return the step with which the reaper reverts the fault."""
         return [{"do": "processes.simulated", "machine": self._machine.name, "key": key}]
 
     async def inject(self, key: str, target: str, parameters: BurnParameters, seed: int, lease_end: float) -> None:
-        """It is on after some milliseconds; main may be frozen or killed before or after."""
+        """Activate the fault after a few milliseconds. The process may be frozen or killed meanwhile."""
         machine = self._machine
         await machine.wait(0.001, 0.04)
-        machine.put_on(key, target, "process")
+        machine.inject(key, target, "process")
         await machine.wait(0.001, 0.02)
         if machine.inject_fails:
             raise InjectionFailed("the simulated machine declined")
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """It is off after some time, unless this machine cannot take anything back now."""
+        """Revert the fault after a random time, unless reverts currently fail on this machine."""
         machine = self._machine
         machine.reverting.add(key)
         await machine.wait(0.005, machine.slowest_revert)
-        return machine.take_off(key)
+        return machine.revert(key)
 
     async def forget(self, key: str, target: str) -> None:
-        """Nothing is kept."""
+        """Do nothing, since the fault keeps no state."""
 
     async def renew(self, lease_end: float) -> None:
-        """Nothing outside of main holds a deadline."""
+        """Do nothing, since no other process holds a deadline."""
 
     async def ended_early(self) -> EndedInjections:
-        """Nothing ends it but its run."""
+        """Return no injections, since the fault ends only with its run."""
         return {}
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """Nobody asks a simulated machine."""
+        """Return no counters. The simulation does not query them."""
         return {}
 
     async def has_targets_down(self, key: str) -> bool:
-        """It ends nothing."""
+        """Return false, since the fault stops no target."""
         return False
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Nobody asks a simulated machine."""
+        """Return None. The simulation does not query this."""
         return None
 
 
 class StrikeFault(BurnFault):
-    """A one-shot fault: main may be frozen or killed before the act, or between it and its record."""
+    """A one-shot fault. The process may be frozen or killed before it acts, or before it records that."""
 
     type = STRIKE
     kind = "oneShot"
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self._back: dict[str, float] = {}
+        self._recovers_at: dict[str, float] = {}
 
     def resolve(self, parameters: BurnParameters, node: NodeContext) -> tuple[str, ...]:
-        """The whole machine."""
+        """Return the whole machine as the only target."""
         return ("strike:all",)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Nothing can be reverted."""
+        """Return no steps, since the fault cannot be reverted."""
         return []
 
     async def inject(self, key: str, target: str, parameters: BurnParameters, seed: int, lease_end: float) -> None:
-        """It is done after some milliseconds."""
+        """Apply the fault after a few milliseconds."""
         await self._machine.wait(0.001, 0.04)
-        self._back[key] = self._machine.boot() + self._machine.chance.uniform(0.1, 2.0)
+        self._recovers_at[key] = self._machine.boot() + self._machine.rng.uniform(0.1, 2.0)
         self._machine.strike(key)
         await self._machine.wait(0.001, 0.02)
 
     async def has_targets_down(self, key: str) -> bool:
-        """What it has struck serves again after a while."""
-        return self._machine.boot() < self._back[key]
+        """Return whether the target has not recovered yet."""
+        return self._machine.boot() < self._recovers_at[key]
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """What it did."""
+        """Return the fault's counters."""
         return {"touched": 1}

@@ -1,4 +1,4 @@
-"""How a simulated machine asks a peer to be let in; what it makes of the answer is `raftchaos.peer.membership`."""
+"""Simulated join requests. The product's `raftchaos.peer.membership` handles the responses."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ if TYPE_CHECKING:
     from tests.simulation.machine import Machine
     from tests.simulation.peer import PeerProcess
 
-POLL = 0.05
+POLL_INTERVAL_SECONDS = 0.05
 
 
 class Settings(NamedTuple):
-    """What `raftchaos.peer.membership` is told of a peer: it asks for its settings no more than this."""
+    """The subset of a peer's settings that `raftchaos.peer.membership` reads."""
 
     machine: Machine
     name: str
     join: str | None
 
 
-def _ask(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[Any]:
-    """Ask a peer through its API; the answer, or the error, is in the list once it is there."""
+def _send_join_request(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[Any]:
+    """Send a join request to a peer, and return a list that will receive the response or the error."""
     answers: list[Any] = []
     address = f"{machine.name}:7481"
     request = JoinBody(
@@ -43,18 +43,20 @@ def _ask(machine: Machine, identity: StoredIdentity, peer: PeerProcess) -> list[
     return answers
 
 
-async def ask_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
-    """Stands in the place of `membership._ask_to_join`, and asks any peer. Raises what that one answers. The peers of
-    the simulation have no keys."""
+async def request_join_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
+    """Ask a random peer to admit this machine, and raise the error if it refuses.
+
+    This replaces `membership._request_join`. Simulated peers have no keys.
+    """
     machine = settings.machine
     peers = [peer for peer in machine.cluster.peers() if peer.machine is not machine]
     if not peers:
         raise Unreachable("no peer runs")
-    peer = machine.chance.choice(peers)
-    answers = _ask(machine, identity, peer)
+    peer = machine.rng.choice(peers)
+    answers = _send_join_request(machine, identity, peer)
     deadline = machine.boot() + limits.MEMBERSHIP_TIMEOUT
     while not answers and not peer.dead and machine.boot() < deadline:  # noqa: ASYNC110 - another loop
-        await asyncio.sleep(POLL)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
     answer = answers[0] if answers else Unreachable(f"{peer.name} does not answer")
     if isinstance(answer, JoinAnswer):
         return {"cluster": answer.cluster, "members": answer.members}
@@ -62,9 +64,9 @@ async def ask_once(settings: Settings, identity: StoredIdentity, keys: None = No
 
 
 async def ask_to_join(settings: Settings, identity: StoredIdentity) -> dict[str, Any]:
-    """Ask one peer after the other until one lets this machine in; a real peer is started again for that."""
+    """Retry until a peer admits this machine. A real peer would be restarted for each attempt."""
     while True:
         try:
-            return await ask_once(settings, identity)
+            return await request_join_once(settings, identity)
         except RaftchaosError:
-            await asyncio.sleep(settings.machine.chance.uniform(0.2, 1.0))
+            await asyncio.sleep(settings.machine.rng.uniform(0.2, 1.0))

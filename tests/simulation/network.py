@@ -1,7 +1,7 @@
-"""A network of bytes: connections that are slow, hang, break or are refused, and partitions of either direction.
+"""A simulated TCP network with delays, refused connections and one-way or two-way partitions.
 
-As with TCP, what cannot be delivered waits and is sent again; nobody is told of a partition. A connection ends when a
-process closes it or dies, and the other side learns of it when the path lets it through.
+As with TCP, undeliverable data waits and is retransmitted, and neither side is notified of a partition. A connection
+ends when a process closes it or dies. The other side notices once the path is open.
 """
 
 from __future__ import annotations
@@ -17,43 +17,45 @@ from tests.simulation.world import World
 if TYPE_CHECKING:
     from tests.simulation.process_loop import ProcessLoop
 
-KERNEL_BUFFER = 256 * 1024  # bytes that a write hands over at once although the other side does not take them
+KERNEL_BUFFER = 256 * 1024  # Bytes that writes can buffer while the other side receives nothing.
 BYTES_PER_SECOND = 100e6
 
 
 @dataclass
-class Weather:
-    """How messages travel at present, in true seconds."""
+class NetworkConditions:
+    """The current range of network delays, in simulated seconds."""
 
     fastest: float = 0.0002
     slowest: float = 0.001
     refuse: float = 0.0
-    """Part of the connections that are declined."""
+    """The share of connections that are refused."""
 
 
 class _End:
-    """What closes a stream: stands in the queue behind its bytes."""
+    """The end-of-stream marker, which is queued behind the stream's bytes."""
 
 
 END = _End()
 
 
 class Socket(asyncio.Transport):
-    """One side of a connection, with what this side has written and the other has not got yet."""
+    """An endpoint of a connection, with the data that it has written and that is not delivered yet."""
 
-    def __init__(self, network: Network, loop: ProcessLoop, protocol: asyncio.Protocol, here: str, there: str) -> None:
+    def __init__(
+        self, network: Network, loop: ProcessLoop, protocol: asyncio.Protocol, source: str, destination: str
+    ) -> None:
         super().__init__()
         self.loop = loop
-        self.here = here
-        self.there = there
+        self.source = source
+        self.destination = destination
         self.other: Socket | None = None
         self._network = network
         self._protocol = protocol
         self._closing = False
         self._ended = False
         self._held: deque[bytes | _End] = deque()
-        self._flying = 0
-        self._last = 0.0
+        self._in_flight = 0
+        self._last_arrival = 0.0
 
     # ---- asyncio
 
@@ -65,7 +67,7 @@ class Socket(asyncio.Transport):
         if not self._closing:
             self._closing = True
             self._send(END)
-            self.loop.call_soon(self.lost)
+            self.loop.call_soon(self.notify_lost)
 
     def abort(self) -> None:
         self.close()
@@ -76,69 +78,69 @@ class Socket(asyncio.Transport):
     def get_write_buffer_size(self) -> int:
         if not self._held:
             return 0
-        waiting = sum(len(each) for each in self._held if not isinstance(each, _End))
-        return max(0, waiting - KERNEL_BUFFER)
+        held_bytes = sum(len(chunk) for chunk in self._held if not isinstance(chunk, _End))
+        return max(0, held_bytes - KERNEL_BUFFER)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return (self.there, 7481) if name == "peername" else default
+        return (self.destination, 7481) if name == "peername" else default
 
     # ---- the wire
 
-    def _send(self, what: bytes | _End) -> None:
-        if self._held or self._network.is_cut(self.here, self.there):
-            self._held.append(what)
+    def _send(self, chunk: bytes | _End) -> None:
+        if self._held or self._network.is_cut(self.source, self.destination):
+            self._held.append(chunk)
             return
-        size = 0 if isinstance(what, _End) else len(what)
+        size = 0 if isinstance(chunk, _End) else len(chunk)
         world = self._network.world
-        at = max(self._last, world.now + self._network.delay(self.here, self.there, size))
-        self._last = at + 1e-9
-        self._flying += 1
-        world.at(at - world.now, self._arrive, what)
+        arrival = max(self._last_arrival, world.now + self._network.delay(self.source, self.destination, size))
+        self._last_arrival = arrival + 1e-9
+        self._in_flight += 1
+        world.at(arrival - world.now, self._arrive, chunk)
 
-    def _arrive(self, what: bytes | _End) -> None:
-        self._flying -= 1
-        if self._held or self._network.is_cut(self.here, self.there):
-            self._held.append(what)  # lost on its way; sent again when the path is back
+    def _arrive(self, chunk: bytes | _End) -> None:
+        self._in_flight -= 1
+        if self._held or self._network.is_cut(self.source, self.destination):
+            self._held.append(chunk)  # It is retransmitted when the partition heals.
             return
         other = self.other
         if other is None or other.loop.dead:
             return
-        if isinstance(what, _End):
+        if isinstance(chunk, _End):
             other.loop.call_soon(other.ended_by_other)
         elif not other._closing:
-            self._network.world.stir(what)
-            other.loop.call_soon(other.received, what)
+            self._network.world.update_digest(chunk)
+            other.loop.call_soon(other.received, chunk)
 
-    def path_is_back(self) -> None:
-        """What was held travels again."""
-        if not self._held or self._flying:
+    def retransmit(self) -> None:
+        """Retransmit the data that a partition held back."""
+        if not self._held or self._in_flight:
             if self._held:
-                self._network.world.at(0.01, self.path_is_back)
+                self._network.world.at(0.01, self.retransmit)
             return
         held = self._held
         self._held = deque()
-        for what in held:
-            self._send(what)
+        for chunk in held:
+            self._send(chunk)
 
     def received(self, data: bytes) -> None:
-        """On the loop of this side."""
+        """Pass data to the protocol. This runs on this side's loop."""
         if not self._closing:
             self._protocol.data_received(data)
 
     def ended_by_other(self) -> None:
-        """On the loop of this side: the other one has closed, or its process died."""
+        """Handle the close or the death of the other side. This runs on this side's loop."""
         self._closing = True
-        self.lost()
+        self.notify_lost()
 
-    def lost(self) -> None:
-        """On the loop of this side: tell the protocol, once."""
+    def notify_lost(self) -> None:
+        """Notify the protocol, once, that the connection is lost. This runs on this side's loop."""
         if not self._ended:
             self._ended = True
             self._network.forget(self)
             self._protocol.connection_lost(None)
 
     def process_died(self, *, silently: bool) -> None:
-        """The kernel closes what a dead process had open, unless it is gone too."""
+        """Close the socket as the kernel does for a dead process, or `silently` if the machine is gone too."""
         if silently:
             self._held.clear()
         elif not self._closing:
@@ -158,44 +160,44 @@ class Listener:
         self._network = network
 
     def close(self) -> None:
-        """Nobody connects any more."""
+        """Stop accepting connections."""
         self._network.listeners.pop(self.address, None)
 
     async def wait_closed(self) -> None:
-        """It is at once."""
+        """Return at once, since closing takes no time."""
 
 
 class Network:
-    """All machines' network. Addresses are `machine:port`."""
+    """The network between all machines. Addresses have the form `machine:port`."""
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.weather = Weather()
+        self.conditions = NetworkConditions()
         self.listeners: dict[str, Listener] = {}
         self.slow: dict[tuple[str, str], float] = {}
-        """Seconds more from one machine to another."""
+        """The extra delay in seconds for each directed pair of machines."""
         self._cut: set[tuple[str, str]] = set()
         self._sockets: dict[Socket, None] = {}
-        self._chance = world.chance("network")
+        self._rng = world.rng("network")
 
-    # ---- weather
+    # ---- delays and partitions
 
-    def is_cut(self, here: str, there: str) -> bool:
-        """Nothing gets from here to there."""
-        return (here, there) in self._cut
+    def is_cut(self, source: str, destination: str) -> bool:
+        """Return whether a partition blocks this direction."""
+        return (source, destination) in self._cut
 
-    def delay(self, here: str, there: str, size: int) -> float:
-        """How long so many bytes travel now."""
-        way = self._chance.uniform(self.weather.fastest, self.weather.slowest) + size / BYTES_PER_SECOND
-        return way + self.slow.get((here, there), 0.0)
+    def delay(self, source: str, destination: str, size: int) -> float:
+        """Draw the seconds that `size` bytes take on this path."""
+        seconds = self._rng.uniform(self.conditions.fastest, self.conditions.slowest) + size / BYTES_PER_SECOND
+        return seconds + self.slow.get((source, destination), 0.0)
 
     def cut(self, pairs: set[tuple[str, str]]) -> None:
-        """From now on nothing gets from the first of each pair to the second; every other path is whole."""
+        """Block exactly these directed pairs, and heal all other paths."""
         healed = self._cut - pairs
         self._cut = set(pairs)
         for socket in list(self._sockets):
-            if (socket.here, socket.there) in healed:
-                self.world.at(self._chance.uniform(0.01, 0.2), socket.path_is_back)
+            if (socket.source, socket.destination) in healed:
+                self.world.at(self._rng.uniform(0.01, 0.2), socket.retransmit)
 
     # ---- connections
 
@@ -207,39 +209,39 @@ class Network:
         return listener
 
     async def connect(self, loop: ProcessLoop, address: str, factory: Callable[[], Any]) -> tuple[Socket, Any]:
-        """Connect, or hang as long as the way is cut. Raises ConnectionRefusedError."""
-        here = loop.machine
-        there = address.rpartition(":")[0]
-        await asyncio.sleep(self.delay(here, there, 0) + self.delay(there, here, 0))
-        if self.is_cut(here, there) or self.is_cut(there, here):
-            await loop.create_future()  # nobody answers: the attempt is given up by whoever made it
+        """Connect, or hang if the path is blocked. Raises ConnectionRefusedError."""
+        source = loop.machine
+        destination = address.rpartition(":")[0]
+        await asyncio.sleep(self.delay(source, destination, 0) + self.delay(destination, source, 0))
+        if self.is_cut(source, destination) or self.is_cut(destination, source):
+            await loop.create_future()  # This hangs until the caller gives up.
         listener = self.listeners.get(address)
-        if listener is None or listener.loop.dead or self._chance.random() < self.weather.refuse:
+        if listener is None or listener.loop.dead or self._rng.random() < self.conditions.refuse:
             raise ConnectionRefusedError(111, "Connection refused")
         protocol = factory()
-        mine = Socket(self, loop, protocol, here, there)
-        theirs = Socket(self, listener.loop, listener.factory, there, here)  # type: ignore[arg-type]
-        mine.other = theirs
-        theirs.other = mine
-        self._sockets[mine] = self._sockets[theirs] = None
-        listener.loop.call_soon(self._accept, theirs, listener)
-        protocol.connection_made(mine)
-        return mine, protocol
+        client_socket = Socket(self, loop, protocol, source, destination)
+        server_socket = Socket(self, listener.loop, listener.factory, destination, source)  # type: ignore[arg-type]
+        client_socket.other = server_socket
+        server_socket.other = client_socket
+        self._sockets[client_socket] = self._sockets[server_socket] = None
+        listener.loop.call_soon(self._accept, server_socket, listener)
+        protocol.connection_made(client_socket)
+        return client_socket, protocol
 
     def _accept(self, socket: Socket, listener: Listener) -> None:
         socket._protocol = listener.factory()
         socket._protocol.connection_made(socket)
 
     def forget(self, socket: Socket) -> None:
-        """It is closed on this side; what it had written still arrives."""
+        """Stop tracking a closed socket. The data that it has written is still delivered."""
         if not socket._held:
             self._sockets.pop(socket, None)
 
     def process_died(self, loop: ProcessLoop, *, silently: bool) -> None:
-        """Close everything that a process had open; nobody is told if its machine went with it."""
+        """Close a dead process's sockets. With `silently`, the other sides are not notified."""
         for address, listener in list(self.listeners.items()):
             if listener.loop is loop:
                 del self.listeners[address]
-        for socket in [each for each in self._sockets if each.loop is loop]:
+        for socket in [candidate for candidate in self._sockets if candidate.loop is loop]:
             socket.process_died(silently=silently)
             self.forget(socket)

@@ -1,8 +1,7 @@
-"""The main process of a simulated machine: one start of a peer, put together of the product's parts.
+"""The main process of a simulated machine: one incarnation of a peer, built from the product's parts.
 
-It mirrors `raftchaos.peer.wiring`. Consensus with its transport and its files, the state machine, the agent with all
-its parts and the executor with its undo journal are the product's; the proxy process, the reaper process and the
-clocks are the machine's.
+It mirrors `raftchaos.peer.wiring`. Consensus with its transport and files, the state machine, the agent, and the
+executor with its undo journal are real. The data plane, the reaper process and the clocks are simulated.
 """
 
 from __future__ import annotations
@@ -59,15 +58,15 @@ STOPPED = "it was stopped"
 REMOVED = "it was removed"
 
 
-class _Unasked:
-    """A part of a peer that no simulated user asks for."""
+class _Unused:
+    """A stub for the parts of a peer that the simulation does not use."""
 
     def __getattr__(self, name: str) -> Any:
         return self
 
 
 class WatchedState(ReplicatedState):
-    """The state machine; tells the checks of every command that it applies, and knows those of its release only."""
+    """A state machine that reports commands to the checks, and knows only those of its machine's release."""
 
     def __init__(self, peer: PeerProcess) -> None:
         super().__init__()
@@ -75,7 +74,7 @@ class WatchedState(ReplicatedState):
         self._release = Node(peer.name, 1, "", "", "", version=peer.machine.version)
 
     def apply(self, entry: CommittedEntry) -> dict[str, Any]:
-        """See ReplicatedState."""
+        """Apply the entry and report it to the checks."""
         try:
             version_gate.check(entry.command, {self._peer.name: self._release})
         except Refused as error:
@@ -87,58 +86,59 @@ class WatchedState(ReplicatedState):
 
 
 class PeerProcess:
-    """One incarnation. Everything that it does happens on its loop."""
+    """An incarnation of a peer, which runs entirely on its own event loop."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.name = machine.name
         self.incarnation = machine.incarnation
         self.started = False
-        self.ending = ""
-        """Why it ended by itself, if it may."""
+        self.exit_reason = ""
+        """The reason for which the process ended legitimately, if it did."""
         self.leases: dict[int, float] = {}
-        """The end of every lease that it had, by its epoch, on this machine's clock."""
-        self.loop = ProcessLoop(  # type: ignore[abstract]  # what nobody asks a simulated loop for is not there
+        """The end of each lease that the process has held, by epoch, on the machine's clock."""
+        # The simulated loop implements only the methods that are used.
+        self.loop = ProcessLoop(  # type: ignore[abstract]
             machine.world,
             machine.cluster.network,
             machine.name,
             offset=machine.offset,
             rate=machine.rate,
-            chance=machine.world.chance(f"loop {machine.name} {machine.incarnation}"),
+            rng=machine.world.rng(f"loop {machine.name} {machine.incarnation}"),
             crashed=self._crashed,
         )
         self.loop.slowest_disk = lambda: machine.slowest_disk
         self.directory = DataDirectory(machine.folder)
-        self.directory.begin_incarnation(self.name, _Instant(self.incarnation))
+        self.directory.begin_incarnation(self.name, _IncarnationClock(self.incarnation))
         assert self.identity.incarnation == self.incarnation
         self.agent: Agent
-        self._life = self.run(self._main())
-        self._life.add_done_callback(self._ended)
+        self._main_task = self.run(self._main())
+        self._main_task.add_done_callback(self._ended)
 
     @property
     def dead(self) -> bool:
-        """It is no more."""
+        """Whether the process has ended."""
         return self.loop.dead
 
     @property
     def address(self) -> str:
-        """Of its Raft port."""
+        """The address of the Raft port."""
         return f"{self.name}:7481"
 
     @property
     def identity(self) -> StoredIdentity:
-        """As it is on the disk."""
+        """The identity that is stored on the disk."""
         identity = self.directory.identity
         assert identity is not None
         return identity
 
     def run(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Begin something on its loop."""
+        """Start a task on the process's loop."""
         task: asyncio.Task[Any] = self.loop.create_task(work)
         return task
 
     def kill(self, *, silently: bool = False) -> None:
-        """SIGKILL, or the end of the machine."""
+        """Simulate SIGKILL, or with `silently` the loss of the machine."""
         if not self.dead:
             self.directory.close()
         self.loop.kill(silently=silently)
@@ -146,20 +146,20 @@ class PeerProcess:
             self.executor.close()
 
     def unwritten(self) -> bytes:
-        """What was on its way into its Raft log: the kernel may have got a part of it."""
+        """Return the pending write to the Raft log, a part of which may have reached the kernel."""
         write = self.replica._journal.pending_write if self.started else None
         if write is None or write.complete or write.checkpoint is not None:
             return b""
         return write.batch_record
 
     def finish_threads(self) -> None:
-        """What threads were doing is done, or never begun, when the process is killed."""
+        """Complete or drop the work of each thread, as happens when the process is killed."""
         self.loop.finish_threads()
 
-    # ---- its life
+    # ---- lifecycle
 
     def _assemble(self, members: dict[str, str] | None) -> None:
-        """`members` are those of the cluster that this machine has just been let into; None if it knows them."""
+        """Build the peer. `members` is given only if the machine has just been admitted to the cluster."""
         machine = self.machine
         name = self.name
         incarnation = self.incarnation
@@ -177,7 +177,7 @@ class PeerProcess:
         )
         self.state = WatchedState(self)
         clock = LogClock(machine, self.state)
-        seams: dict[str, Any] = {"clock": clock, "rng": world.chance(f"raft {name} {incarnation}")}
+        seams: dict[str, Any] = {"clock": clock, "rng": world.rng(f"raft {name} {incarnation}")}
         if members is None:
             self.replica = PeerReplica.open(config, self.state, **seams)
         else:
@@ -208,15 +208,15 @@ class PeerProcess:
             describe=self._describe,
             clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
         )
-        self.keeper = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
+        self.lease_renewer = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
         self.halts = LocalHalts(machine.folder, peer)
-        self.agent = Agent(peer, lease=self.keeper.lease, executor=self.executor, halts=self.halts)
+        self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
-        self.dealer = SearchCoordinator(peer, acting=lambda: self.leader.acting)
-        self.tickets = TrialRelay(peer, self.proxy)
+        self.search_coordinator = SearchCoordinator(peer, acting=lambda: self.leader.acting)
+        self.trial_relay = TrialRelay(peer, self.proxy)
         self.membership = MembershipManager(peer)
         self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods)
-        self.observer = SampleReporter(
+        self.sample_reporter = SampleReporter(
             peer,
             set_probes=Prober(self).query,
             set_loads=lambda loads: None,
@@ -225,10 +225,10 @@ class PeerProcess:
         )
         self.services = self._services(peer)
         for listener in (self.proxy, self.reaper, self.executor, self.agent, self):
-            self.keeper.add_listener(listener)
+            self.lease_renewer.add_listener(listener)
 
     def _services(self, peer: PeerContext) -> PeerBackend:
-        given: dict[str, Any] = {
+        used_parts: dict[str, Any] = {
             "peer": peer,
             "replica": self.replica,
             "agent": self.agent,
@@ -236,8 +236,8 @@ class PeerProcess:
             "membership": self.membership,
             "identity": None,
         }
-        every: Any = {**dict.fromkeys((field.name for field in fields(PeerBackend)), _Unasked()), **given}
-        return PeerBackend(**every)
+        all_parts: Any = {**dict.fromkeys((field.name for field in fields(PeerBackend)), _Unused()), **used_parts}
+        return PeerBackend(**all_parts)
 
     def _describe(self) -> RegisterNode:
         return RegisterNode(
@@ -262,7 +262,7 @@ class PeerProcess:
         self.started = True
         self.machine.cluster.checks.peer_started(self)
         self.loop.after_turn = self._after_turn
-        self.machine.cluster.spoil(self)
+        self.machine.cluster.install_message_faults(self)
         await self.replica.start()
         async with asyncio.TaskGroup() as group:
             for part in (
@@ -271,83 +271,83 @@ class PeerProcess:
                 self.halts.run(),
                 self.executor.run(),
                 self.agent.run(),
-                self.keeper.run(),
+                self.lease_renewer.run(),
                 self.leader.run(),
                 self.membership.run(),
-                self.dealer.run(),
-                self.tickets.run(),
+                self.search_coordinator.run(),
+                self.trial_relay.run(),
                 self.scheduler.run(),
-                self.observer.run(),
-                self._take_part(),
+                self.sample_reporter.run(),
+                self._join_and_register(),
                 self._until_end(),
             ):
                 group.create_task(part)
 
     def _settings(self) -> Any:
-        """Who founded the cluster was not told to join one."""
-        return Settings(self.machine, self.name, None if self.machine.lives == 1 else "any peer")
+        """Return the settings for joining. The cluster's founders have no peer to join."""
+        return Settings(self.machine, self.name, None if self.machine.installations == 1 else "any peer")
 
-    async def _take_part(self) -> None:
+    async def _join_and_register(self) -> None:
         try:
             await wait_for_membership(self._settings(), self.directory, self.replica, None)
         except RaftchaosError as error:
             if self.identity.was_admitted:
                 raise
-            self.ending = f"it was not let in: {error}"
-            raise EndOfPeer(self.ending) from error
+            self.exit_reason = f"it was not let in: {error}"
+            raise PeerExitError(self.exit_reason) from error
         await self.registration.run()
 
     async def _until_end(self) -> None:
-        ending = ShutdownMonitor(self.directory, self.replica, self.state)
+        monitor = ShutdownMonitor(self.directory, self.replica, self.state)
         try:
-            await ending.wait(self._life, asyncio.Event())
+            await monitor.wait(self._main_task, asyncio.Event())
         except RaftchaosError as error:
-            if not ending.removed or not self._was_removed():
+            if not monitor.removed or not self._was_removed():
                 raise AssertionError(f"it ends without a reason: {error}") from error
-            self.ending = REMOVED
-            raise EndOfPeer(self.ending) from error
+            self.exit_reason = REMOVED
+            raise PeerExitError(self.exit_reason) from error
 
     def _after_turn(self) -> None:
-        self.machine.cluster.checks.turned(self)
+        self.machine.cluster.checks.after_turn(self)
 
     def stop(self) -> asyncio.Task[None]:
-        """SIGTERM: revert, hand over, leave."""
+        """Simulate SIGTERM: revert all faults, transfer leadership and exit."""
 
         async def leave() -> None:
             await self.agent.stop()
             if self.replica.status().leader_ready:
                 await self.replica.transfer_leadership(timeout=limits.HANDOVER_TIMEOUT)
-            self.ending = STOPPED
-            self._life.cancel()
-            await asyncio.wait([self._life])
+            self.exit_reason = STOPPED
+            self._main_task.cancel()
+            await asyncio.wait([self._main_task])
             await self.replica.close()
-            self._gone()
+            self._schedule_exit()
 
         return self.run(leave())
 
-    # ---- how it ends
+    # ---- termination
 
-    def _ended(self, life: asyncio.Task[Any]) -> None:
+    def _ended(self, main_task: asyncio.Task[Any]) -> None:
         if self.dead:
             return
-        if not life.cancelled() and life.exception() is not None:
-            for error in _leaves(life.exception()):
+        if not main_task.cancelled() and main_task.exception() is not None:
+            for error in _leaves(main_task.exception()):
                 if isinstance(error, RaftchaosError) and self._was_removed():
-                    self.ending = f"{REMOVED}: {error}"
-                elif not isinstance(error, EndOfPeer):
+                    self.exit_reason = f"{REMOVED}: {error}"
+                elif not isinstance(error, PeerExitError):
                     self._crashed(error)
         machine = self.machine
-        machine.world.note(self.name, f"main has ended: {self.ending or 'without a reason'}")
-        if self.ending.startswith(REMOVED):
+        machine.world.note(self.name, f"main has ended: {self.exit_reason or 'without a reason'}")
+        if self.exit_reason.startswith(REMOVED):
             machine.removed = True
-        if self.ending != STOPPED:
-            self._gone()
+        if self.exit_reason != STOPPED:
+            self._schedule_exit()
 
-    def _gone(self) -> None:
+    def _schedule_exit(self) -> None:
         if not self.dead:
-            self.machine.world.at(0.0, self._vanish)
+            self.machine.world.at(0.0, self._exit)
 
-    def _vanish(self) -> None:
+    def _exit(self) -> None:
         if not self.dead:
             self.kill()
             self.machine.main_gone(self)
@@ -357,7 +357,7 @@ class PeerProcess:
 
     def _crashed(self, error: BaseException | str | None) -> None:
         if isinstance(error, BaseException):
-            raise_place = _place(error)
+            raise_place = _raise_location(error)
             self.machine.world.violated("CRASH", f"{self.name}: {type(error).__name__}: {error} {raise_place}")
         else:
             self.machine.world.violated("CRASH", f"{self.name}: {error}")
@@ -365,11 +365,11 @@ class PeerProcess:
     # ---- the lease, for the checks
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Record the lease for the checks."""
         self.leases[epoch] = max(end, self.leases.get(epoch, 0.0))
 
     def on_lapsed(self, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Note the expiry of the lease in the trace."""
         self.machine.world.note(self.name, f"its lease {epoch} has ended")
 
 
@@ -377,25 +377,25 @@ async def _without_pods(orchestration: ResolvedOrchestration) -> ResolvedOrchest
     return orchestration
 
 
-class _Instant(SimpleNamespace):
-    """A clock by which the start of a peer gets this incarnation."""
+class _IncarnationClock(SimpleNamespace):
+    """A clock whose reading gives a starting peer this incarnation."""
 
     def __init__(self, incarnation: int) -> None:
         super().__init__(wall=lambda: (incarnation + 0.5) / 1000)
 
 
-class EndOfPeer(Exception):
-    """This peer has no reason to go on."""
+class PeerExitError(Exception):
+    """Raised to end a peer that was removed or was not admitted."""
 
 
 def _leaves(error: BaseException | None) -> list[BaseException]:
     if isinstance(error, BaseExceptionGroup):
-        return [leaf for each in error.exceptions for leaf in _leaves(each)]
+        return [leaf for inner in error.exceptions for leaf in _leaves(inner)]
     return [] if error is None else [error]
 
 
-def _place(error: BaseException) -> str:
-    at = error.__traceback__
-    while at is not None and at.tb_next is not None:
-        at = at.tb_next
-    return "" if at is None else f"({at.tb_frame.f_code.co_filename}:{at.tb_lineno})"
+def _raise_location(error: BaseException) -> str:
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_next is not None:
+        traceback = traceback.tb_next
+    return "" if traceback is None else f"({traceback.tb_frame.f_code.co_filename}:{traceback.tb_lineno})"

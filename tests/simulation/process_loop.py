@@ -1,7 +1,8 @@
-"""An event loop for each simulated process, so that one can be frozen or killed without the others noticing.
+"""An event loop for each simulated process, so that one can be frozen or killed independently.
 
-Its time is its machine's clock, which drifts. Threads do not exist: what is handed to one happens a moment later on the
-loop, and is frozen or killed with it. Sockets are those of the simulated network.
+The loop's time is its machine's clock, which drifts. There are no threads: work for an executor runs on the loop a
+moment later, and is frozen or killed with it. Sockets belong to the simulated network. A *turn* is one iteration of the
+loop.
 """
 
 # mypy: disable-error-code="override"
@@ -25,12 +26,13 @@ if TYPE_CHECKING:
     from tests.simulation.network import Network
 
 TURN = 0.00002  # seconds that one turn of a loop takes
-ROUNDS = 8  # of what asyncio would do in several turns, but at one instant: events are what a simulation costs
-RESOLUTION = 1e-6  # a timer that is due by so little is due now
+# Iterations of asyncio that share one turn, because the cost of a simulation is its number of events.
+ROUNDS = 8
+RESOLUTION = 1e-6  # A timer that is due within this many seconds fires now.
 
 
 class _Handle:
-    """asyncio's handle without what it keeps for debugging: a simulation makes more of these than of anything else."""
+    """asyncio's handle without its debugging data. Handles are a simulation's most frequent objects."""
 
     __slots__ = ("args", "callback", "context", "due")
 
@@ -41,7 +43,7 @@ class _Handle:
         self.context = contextvars.copy_context() if context is None else context
 
     def cancel(self) -> None:
-        """It is passed over when it is due."""
+        """Make the loop skip this handle."""
         self.callback = None
         self.args = ()
 
@@ -53,7 +55,7 @@ class _Handle:
 
 
 class _Task(asyncio.Task[Any]):
-    """asyncio keeps tasks and futures in sets, whose order would be that of addresses in memory."""
+    """A task with a deterministic hash. asyncio keeps tasks in sets, whose order would depend on addresses."""
 
     number = 0
 
@@ -62,7 +64,7 @@ class _Task(asyncio.Task[Any]):
 
 
 class _Future(asyncio.Future[Any]):
-    """See `_Task`."""
+    """A future with a deterministic hash; see `_Task`."""
 
     number = 0
 
@@ -74,7 +76,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     """The loop of the main process of one machine."""
 
     running: ProcessLoop
-    """Which runs now, or did last. asyncio knows, too, but asks the kernel for the process id each time."""
+    """The loop that runs now or ran last. asyncio's own lookup costs a system call for the process ID."""
 
     def __init__(
         self,
@@ -84,10 +86,10 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         *,
         offset: float,
         rate: float,
-        chance: random.Random,
+        rng: random.Random,
         crashed: Callable[[BaseException | str], None],
     ) -> None:
-        """Its time is `offset + rate * true time`. `crashed` is told of exceptions that nobody handles."""
+        """Create a loop whose time is `offset + rate * world.now`. `crashed` receives unhandled exceptions."""
         self.world = world
         self.network = network
         self.machine = machine
@@ -96,32 +98,32 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.thawed_at = 0.0
         self.after_turn: Callable[[], None] = lambda: None
         self.slowest_disk: Callable[[], float] = lambda: 0.004
-        """Seconds that work in a thread takes at most now."""
+        """Returns the current upper limit on the seconds that work in a thread takes."""
         self._offset = offset
         self._rate = rate
-        self._chance = chance
+        self._rng = rng
         self._crashed = crashed
         self._ready: deque[_Handle] = deque()
         self._timers: list[tuple[float, int, _Handle]] = []
         self._count = 0
         self._due = math.inf
         self._turning = self._called = False
-        """A turn is being made; something was called soon in it."""
+        """Whether a turn is in progress, and whether `call_soon` was called during it."""
         self._idle = -math.inf
-        """When the next turn would be made if it had anything to do; see `_arm_next`."""
+        """The time of the next turn, if it was skipped for lack of work; see `_arm_next`."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._threads: dict[asyncio.Future[Any], Callable[[], Any]] = {}
 
     # ---- time
 
     def time(self) -> float:
-        """Seconds of this machine's monotonic clock."""
+        """Return the machine's monotonic clock, in seconds."""
         return self._offset + self._rate * self.world.now
 
     def _arm(self, delay: float) -> None:
-        """There is a turn in so many seconds, or an earlier one."""
+        """Ensure that a turn happens within `delay` seconds."""
         now = self.world.now
-        due = now + (delay if delay > TURN else TURN)  # time passes while anything is done
+        due = now + (delay if delay > TURN else TURN)  # Every turn takes some time.
         if now <= self._idle < due:
             due = self._idle
         if due < self._due and not self.dead:
@@ -130,7 +132,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
     def _turn(self, due: float) -> None:
         if due != self._due or self.dead:
-            return  # an earlier turn was asked for meanwhile, and has taken place
+            return  # An earlier turn has superseded this one.
         self._due = math.inf
         self._idle = -math.inf
         if self.frozen:
@@ -163,7 +165,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
                     if handle.callback is not None:
                         try:
                             handle.context.run(handle.callback, *handle.args)
-                        except Exception as error:  # noqa: BLE001 - as in asyncio: the loop goes on
+                        # As in asyncio, the loop survives a failing callback.
+                        except Exception as error:  # noqa: BLE001
                             self.call_exception_handler({"exception": error})
                 if not ready:
                     break
@@ -171,8 +174,10 @@ class ProcessLoop(asyncio.AbstractEventLoop):
             asyncio._set_running_loop(None)
 
     def _arm_next(self, now: float) -> None:
-        """After anything was called soon comes another turn. It is left out if it has nothing to do, since turns are
-        what a simulation costs; what arrives shortly before it is done in it all the same.
+        """Schedule the next turn.
+
+        A turn that used `call_soon` is followed by another. That turn is skipped if it has no work, because turns are
+        expensive, but work that arrives shortly before it still runs at its time.
         """
         timers = self._timers
         if self._called:
@@ -189,20 +194,20 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     # ---- freezing and killing
 
     def freeze(self) -> None:
-        """SIGSTOP: nothing runs, everything that arrives waits."""
+        """Simulate SIGSTOP: nothing runs, and incoming events wait."""
         self.frozen = True
 
     def thaw(self) -> None:
-        """SIGCONT."""
+        """Simulate SIGCONT."""
         self.frozen = False
         self.thawed_at = self.world.now
         self._arm(TURN)
 
     def kill(self, *, silently: bool = False) -> None:
-        """SIGKILL; `silently` if there is no kernel any more that could tell the other sides of its connections.
+        """Simulate SIGKILL. With `silently`, the machine is gone too and connections get no close.
 
-        Work in threads was done a moment ago, or never. What the code does on the way out changes nothing: its files
-        are closed by the kernel anyway, and all else asks whether the process lives.
+        Work in threads has either just completed or never starts. The cleanup code of the cancelled tasks has no
+        effect: the kernel would close the files anyway, and everything else checks whether the process is alive.
         """
         self.finish_threads()
         self.dead = True
@@ -214,15 +219,15 @@ class ProcessLoop(asyncio.AbstractEventLoop):
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # a killed process ends no task
 
     def finish_threads(self) -> None:
-        """What threads were doing has just been done, or is never begun."""
+        """Complete or drop each thread's pending work, at random."""
         threads = self._threads
         self._threads = {}
         for work in threads.values():
-            if self._chance.random() < 0.5:
+            if self._rng.random() < 0.5:
                 with contextlib.suppress(Exception):
                     work()
 
-    # ---- what asyncio asks
+    # ---- the interface of asyncio
 
     def call_soon(self, callback: Callable[..., Any], *args: Any, context: Any = None) -> Any:
         handle = _Handle(callback, args, context)
@@ -256,16 +261,16 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     def create_task(self, coro: Coroutine[Any, Any, Any], *, name: Any = None, context: Any = None) -> Any:
         self._count += 1
         task = _Task.__new__(_Task)
-        task.number = self._count  # before asyncio puts it into a set of its own
+        task.number = self._count  # asyncio hashes the task during `__init__`.
         task.__init__(coro, loop=self, name=name, context=context)  # type: ignore[misc]
         self._tasks[task] = None
-        task.add_done_callback(lambda done: self._tasks.pop(done, None))
+        task.add_done_callback(lambda finished_task: self._tasks.pop(finished_task, None))
         return task
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self.create_future()
         self._threads[future] = lambda: func(*args)
-        self.call_later(self._chance.uniform(0.0001, self.slowest_disk()), self._end_thread, future)
+        self.call_later(self._rng.uniform(0.0001, self.slowest_disk()), self._end_thread, future)
         return future
 
     def _end_thread(self, future: asyncio.Future[Any]) -> None:
@@ -276,7 +281,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     def _finish(self, future: asyncio.Future[Any], work: Callable[[], Any]) -> None:
         try:
             result = work()
-        except Exception as error:  # noqa: BLE001 - as in a thread: it goes to whoever waits
+        except Exception as error:  # noqa: BLE001  # As with a thread, the exception goes to the future.
             if not future.cancelled():
                 future.set_exception(error)
         else:
@@ -303,21 +308,22 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         return self.dead
 
 
-async def watched(condition: Callable[[], bool], every: float, event: asyncio.Event) -> None:
-    """Wait for the event, which is set, too, when the condition is found to hold. Looking costs a tenth of what a task
-    costs that sleeps and looks.
+async def poll_until(condition: Callable[[], bool], interval: float, event: asyncio.Event) -> None:
+    """Wait for the event, and set it when polling finds the condition true.
+
+    Polling with a timer costs a tenth of what a sleeping task costs.
     """
     loop = ProcessLoop.running
 
-    def look() -> None:
+    def poll() -> None:
         nonlocal timer
         if condition():
             event.set()
         else:
-            timer = loop.call_later(every, look)
-            loop.call_soon(len, "")  # as a task that looks would have been
+            timer = loop.call_later(interval, poll)
+            loop.call_soon(len, "")  # A polling task would cause this extra turn.
 
-    timer = loop.call_later(every, look)
+    timer = loop.call_later(interval, poll)
     try:
         await event.wait()
     finally:

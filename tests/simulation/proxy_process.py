@@ -1,4 +1,7 @@
-"""The proxy process of a simulated machine, and main's hand on it. The process outlives main, and may die or hang."""
+"""The simulated data plane and the main process's link to it.
+
+The data plane outlives the main process, and may die or hang.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from tests.simulation.process_loop import watched
+from tests.simulation.process_loop import poll_until
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 if TYPE_CHECKING:
@@ -22,7 +25,7 @@ PROXIES = ("api", "db")
 
 
 class NoSocket:
-    """The twin never looks at it."""
+    """A placeholder for a socket, which the fake data plane never uses."""
 
     def fileno(self) -> int:
         return -1
@@ -32,7 +35,7 @@ class NoSocket:
 
 
 class ProxyProcess(FakeDataPlane):
-    """The process: its twin in memory, on a machine that can freeze and kill it."""
+    """An in-memory data plane that its machine can freeze and kill."""
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine, machine.proxy_socket)
@@ -45,23 +48,23 @@ class ProxyProcess(FakeDataPlane):
 
     @property
     def runs(self) -> bool:
-        """It answers."""
+        """Whether the process responds to requests."""
         return not self.dead and not self.frozen and not self._machine.off
 
     @property
     def lease_end(self) -> float:
-        """The end of the lease that it knows."""
+        """The end of the lease, as far as this process knows."""
         return self._lease_ends[NODE_LEASE]
 
     def handle(self, request: Callable[[], None]) -> None:
-        """Take a request that has arrived; a frozen process takes it when it is thawed."""
+        """Handle a request now, or after the process is thawed."""
         if self.runs:
             request()
         elif not self.dead:
             self._waiting.append(request)
 
     def thaw(self) -> None:
-        """SIGCONT."""
+        """Simulate SIGCONT."""
         self.frozen = False
         waiting = self._waiting
         self._waiting = []
@@ -69,12 +72,12 @@ class ProxyProcess(FakeDataPlane):
             request()
 
     def drop(self, key: str) -> dict[str, int]:
-        """Take a fault off at once; what it has done."""
+        """Remove a fault at once and return its counters."""
         self._wanted.pop(key, None)
         return dict(self._effects.get(key, {}))
 
     def put(self, key: str, fault: str, proxy: str, lease_end: float) -> bool:
-        """Put a fault on at once, if the lease runs."""
+        """Activate a fault if the lease is valid, and return whether it was activated."""
         self.set_lease(lease_end)
         if self._clock.boot() > self.lease_end:
             return False
@@ -83,15 +86,15 @@ class ProxyProcess(FakeDataPlane):
         self._effects.setdefault(key, {"touched": 0})["touched"] += 3
         return True
 
-    def replace_all(self, wanted: Mapping[str, tuple[str, str]], lease_end: float) -> None:
-        """A main that has just found this process says what is to be on."""
-        for key in [key for key in self._wanted if key not in wanted]:
+    def replace_all(self, desired: Mapping[str, tuple[str, str]], lease_end: float) -> None:
+        """Replace all faults, as a main process does when it connects."""
+        for key in [key for key in self._wanted if key not in desired]:
             self.drop(key)
-        for key, (fault, proxy) in wanted.items():
+        for key, (fault, proxy) in desired.items():
             self.put(key, fault, proxy, lease_end)
 
     def _watch_reaper(self) -> None:
-        """Whoever bears faults sees to it that somebody stands there to take them back."""
+        """Start a reaper whenever faults are active and none is running."""
         if self.dead:
             return
         if self.runs and self.faults and self._machine.reaper is None:
@@ -100,82 +103,82 @@ class ProxyProcess(FakeDataPlane):
 
 
 class ProxyLink:
-    """Main's side: implements `core.ports.components.ProxyControl` for one life of main."""
+    """The `core.ports.components.ProxyControl` of one incarnation of the main process."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._wanted: dict[str, tuple[str, str]] = {}
         self._effects: dict[str, dict[str, int]] = {}
         self._lease_end = 0.0
-        self._present: ProxyProcess | None = None
+        self._connected: ProxyProcess | None = None
 
     @property
     def ready(self) -> bool:
-        """The process that was given everything is still there."""
-        return self._present is not None and self._present is self._machine.proxy
+        """Whether the data plane that received the desired faults still exists."""
+        return self._connected is not None and self._connected is self._machine.proxy
 
     @property
     def socket_path(self) -> str:
-        """By which the reaper finds the process."""
+        """The path by which the reaper finds the data plane."""
         return self._machine.proxy_socket
 
     async def run(self, on_ready: Callable[[], None]) -> None:
-        """Keep a process there, and give a new one everything that is wanted while the lease runs."""
+        """Keep a data plane running, and send the desired faults to a new one while the lease is valid."""
         while True:
             if not self.ready:
                 await self._machine.wait(0.02, 0.3)
                 process = self._machine.proxy or self._machine.start_proxy()
-                self._forget_if_over()
+                self._clear_if_expired()
                 process.handle(lambda process=process: process.replace_all(self._wanted, self._lease_end))  # type: ignore[misc]
-                self._present = process
+                self._connected = process
                 on_ready()
-            await watched(lambda: not self.ready, 0.05, asyncio.Event())
+            await poll_until(lambda: not self.ready, 0.05, asyncio.Event())
 
-    def _forget_if_over(self) -> None:
+    def _clear_if_expired(self) -> None:
         if self._machine.boot() > self._lease_end:
             self._wanted.clear()
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Pass the renewed lease to the data plane."""
         self.set_lease(end)
 
     def on_lapsed(self, epoch: int) -> None:
-        """The process knows by itself."""
+        """Do nothing, since the data plane detects the expiry itself."""
 
     def set_lease(self, end: float) -> None:
-        """Tell the process, which hears of it a moment later."""
-        self._forget_if_over()
+        """Send the end of the lease to the data plane, which receives it a moment later."""
+        self._clear_if_expired()
         self._lease_end = max(self._lease_end, end)
         process = self._machine.proxy
         if process is not None:
             self._machine.send(lambda: process.handle(lambda: process.set_lease(end)))
 
-    async def _ask(self, what: Callable[[ProxyProcess], Any]) -> Any:
-        """One request and its answer. The request may have been carried out even if the answer never comes."""
+    async def _request(self, request: Callable[[ProxyProcess], Any]) -> Any:
+        """Send a request and return the response. A request may take effect even if no response arrives."""
         process = self._machine.proxy
         if process is None or process.dead:
             raise ProxyUnavailable("the proxy process is gone")
         loop = asyncio.get_running_loop()
-        answer: asyncio.Future[Any] = loop.create_future()
+        response: asyncio.Future[Any] = loop.create_future()
 
-        def answered(result: Any) -> None:
-            if not answer.done():
-                answer.set_result(result)
+        def on_response(result: Any) -> None:
+            if not response.done():
+                response.set_result(result)
 
-        def carry_out() -> None:
-            result = what(process)
-            self._machine.send(lambda: loop.call_soon(answered, result))
+        def execute() -> None:
+            result = request(process)
+            self._machine.send(lambda: loop.call_soon(on_response, result))
 
-        self._machine.send(lambda: process.handle(carry_out))
+        self._machine.send(lambda: process.handle(execute))
         deadline = loop.time() + limits.CONTROL_CALL_TIMEOUT
-        while not answer.done():
+        while not response.done():
             if process.dead or loop.time() > deadline:
                 raise ProxyUnavailable("the proxy process does not answer")
-            await asyncio.wait([answer], timeout=0.1)
-        return answer.result()
+            await asyncio.wait([response], timeout=0.1)
+        return response.result()
 
     async def inject(self, wanted: FaultSpec) -> None:
-        """Put a fault on a proxy. It is wanted until a revert, whatever becomes of this call."""
+        """Inject a fault into a proxy. It stays desired until it is reverted, even if this call fails."""
         run = wanted.key
         proxy = wanted.proxy
         self._wanted[run] = (wanted.fault, proxy)
@@ -183,22 +186,22 @@ class ProxyLink:
         effect = self._machine.prepared(run, f"proxy:{proxy}", "proxy")
 
         def put(process: ProxyProcess) -> bool:
-            on = process.put(run, wanted.fault, proxy, wanted.lease_end)
-            if on:
+            is_active = process.put(run, wanted.fault, proxy, wanted.lease_end)
+            if is_active:
                 self._machine.began(effect)
-            return on
+            return is_active
 
-        if not await self._ask(put):
+        if not await self._request(put):
             raise ProxyUnavailable("the lease had ended when the proxy process got the request")
 
     async def revert(self, run: str) -> dict[str, int]:
-        """Take a fault off. A process that is gone bears none."""
+        """Revert a fault. A dead data plane has no faults left."""
         self._wanted.pop(run, None)
         self._machine.reverting.add(run)
         process = self._machine.proxy
         if process is not None and not process.dead:
             try:
-                self._effects[run] = await self._ask(lambda process: process.drop(run))
+                self._effects[run] = await self._request(lambda process: process.drop(run))
             except ProxyUnavailable:
                 if not process.dead:
                     raise
@@ -206,32 +209,32 @@ class ProxyLink:
         return dict(self._effects.get(run, {"touched": 1}))
 
     async def effects(self) -> dict[str, dict[str, int]]:
-        """What each has done."""
+        """Return the counters of each fault."""
         return {run: dict(effect) for run, effect in self._effects.items()}
 
     async def types_and_proxies(self) -> dict[str, tuple[str, str]]:
-        """What is on, as the process says."""
-        return dict(await self._ask(lambda process: process.faults))
+        """Return the active faults as the data plane reports them."""
+        return dict(await self._request(lambda process: process.faults))
 
     async def forget(self, run: str) -> None:
         """Drop the counters."""
         self._effects.pop(run, None)
 
-    async def exchange_trials(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Give the process a deal, and ask what it has seen."""
-        seen: TrialReport = await self._ask(lambda process: process.dealt(key_prefix, deal))
-        return seen
+    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
+        """Send an assignment to the data plane and return its trial report."""
+        report: TrialReport = await self._request(lambda process: process.dealt(key_prefix, assignment))
+        return report
 
     async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
-        """The proxies of a simulated machine are fixed."""
+        """Do nothing, since a simulated machine's proxies are fixed."""
 
     async def remove_proxy(self, name: str) -> None:
-        """The proxies of a simulated machine are fixed."""
+        """Do nothing, since a simulated machine's proxies are fixed."""
 
     async def take_sockets(self) -> dict[str, HasFileno]:
-        """There are none."""
+        """Return no sockets."""
         return {}
 
     async def stats(self) -> dict[str, ProxyStatistics]:
-        """No traffic is counted."""
+        """Return empty statistics, since the simulation has no traffic."""
         return {name: ProxyStatistics() for name in PROXIES}

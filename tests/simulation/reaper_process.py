@@ -1,4 +1,4 @@
-"""The reaper of a simulated machine: the product's decisions, on a simulated clock, and main's hand on it."""
+"""The simulated reaper, which runs the product's logic, and the main process's link to it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
-from tests.simulation.process_loop import watched
+from tests.simulation.process_loop import poll_until
 from tests.simulation.seams import use_clock
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ UNDO_POLL = 0.02
 
 
 class WatchedMain:
-    """What the reaper knows of main; implements what it uses of `faults.reaper.pid_watch.WatchedProcess`."""
+    """The subset of `faults.reaper.pid_watch.WatchedProcess` with which the reaper watches the main process."""
 
     pid = 0
     start = 0
@@ -47,8 +47,8 @@ class WatchedMain:
             self._machine.kill_main(self.process)
 
 
-class AtOnce(Executor):
-    """A thread that is through before anybody looks."""
+class InlineExecutor(Executor):
+    """An executor that runs its work synchronously."""
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         future: Future[T] = Future()
@@ -60,8 +60,7 @@ class AtOnce(Executor):
 
 
 class ReaperProcess(Reaper):
-    """Decides as the product does. Only waiting is different: nothing may block the one thread of a simulation, so a
-    lock that is held is looked at again a moment later."""
+    """The product's reaper, changed to poll a held lock, because the simulation's thread must not block."""
 
     def __init__(self, machine: Machine, main: PeerProcess | None, lease_end: float) -> None:
         self.machine = machine
@@ -71,7 +70,7 @@ class ReaperProcess(Reaper):
         self._lease_end = lease_end
         self._journal = UndoJournal(machine.folder)
         self._reverter = Reverter(self._journal, "reaper")
-        self._journal_io = ReaperJournal(self._journal, self._reverter, AtOnce())
+        self._journal_io = ReaperJournal(self._journal, self._reverter, InlineExecutor())
         self._expiry_handled = False
         self._overdue: set[str] = set()
         self._problems: dict[str, str] = {}
@@ -83,21 +82,21 @@ class ReaperProcess(Reaper):
         self._main_fd = -1
         self._blocked_since: float | None = None
         self._reap_at: float | None = None
-        machine.world.at(machine.chance.uniform(0.01, 0.05), self._tick)
+        machine.world.at(machine.rng.uniform(0.01, 0.05), self._tick)
 
     @property
     def runs(self) -> bool:
-        """It looks at things."""
+        """Whether the reaper is alive and not frozen."""
         return not self.dead and not self.frozen and not self.machine.off
 
     @property
     def watched(self) -> PeerProcess | None:
-        """The main that it belongs to."""
+        """The main process that this reaper watches."""
         return self._main.process  # type: ignore[attr-defined,no-any-return]
 
     @property
     def lease_end(self) -> float:
-        """The end of the lease that it knows."""
+        """The end of the lease, as far as the reaper knows."""
         return self._lease_end
 
     def _tick(self) -> None:
@@ -115,14 +114,14 @@ class ReaperProcess(Reaper):
                 pause = LOCK_POLL
             elif self._reap_at is not None:
                 pause = UNDO_POLL
-        self.machine.world.at(pause * self.machine.chance.uniform(1.0, 1.2), self._tick)
+        self.machine.world.at(pause * self.machine.rng.uniform(1.0, 1.2), self._tick)
 
     def _reap(self, *, everything: bool) -> None:
-        """Undoing takes time: here all of it passes before the first step."""
+        """Simulate the duration of the undo as a delay before its first step."""
         now = self.machine.boot()
         if self._reap_at is None:
             busy = self._journal_io.open_records()
-            self._reap_at = now + (self.machine.chance.uniform(0.0, self.machine.slowest_undo) if busy else 0.0)
+            self._reap_at = now + (self.machine.rng.uniform(0.0, self.machine.slowest_undo) if busy else 0.0)
         if now < self._reap_at:
             self._retry_at = now
             return
@@ -143,25 +142,25 @@ class ReaperProcess(Reaper):
                 return True
         return False
 
-    def _schedule_retry(self, left: dict[str, str]) -> None:
-        super()._schedule_retry(left)
-        if self._blocked_since is not None:  # the product waits for the lock; here it is looked at again
+    def _schedule_retry(self, remaining: dict[str, str]) -> None:
+        super()._schedule_retry(remaining)
+        if self._blocked_since is not None:  # The product blocks on the lock, whereas this class polls it.
             self._retry_at = self.machine.boot()
             self._backoff.reset()
 
-    def tell(self, end: float) -> bool:
-        """Main tells a later end; whether it was taken."""
+    def extend_lease(self, end: float) -> bool:
+        """Receive a later end of the lease, and return whether it was accepted."""
         use_clock(self.machine.boot)
         return bool(self._handle_lease(end).get("ok"))
 
     def retire(self) -> bool:
-        """A new main sends the reaper of an old one away; whether it goes."""
+        """Ask the reaper of a previous main process to exit, and return whether it will."""
         if not self._main.alive():
             self._should_exit = True
         return self._should_exit
 
     def end(self) -> None:
-        """It is gone; its locks are free."""
+        """End the process and release its locks."""
         if not self.dead:
             self.dead = True
             self._journal.close()
@@ -169,36 +168,36 @@ class ReaperProcess(Reaper):
 
 
 class ReaperLink:
-    """Main's side for one life of main: keeps a reaper running; implements `faults.runtime.executor.ReaperState`."""
+    """The `faults.runtime.executor.ReaperState` of one main process, which keeps a reaper running."""
 
     def __init__(self, machine: Machine, main: PeerProcess) -> None:
         self._machine = machine
         self._main = main
-        self._present: ReaperProcess | None = None
+        self._reaper: ReaperProcess | None = None
         self._wanted_end = 0.0
         self._known_end = 0.0
-        self._told = asyncio.Event()
+        self._renewed = asyncio.Event()
 
     @property
     def running(self) -> bool:
-        """A reaper of this main stands."""
-        return self._present is not None and not self._present.dead
+        """Whether a reaper watches this main process."""
+        return self._reaper is not None and not self._reaper.dead
 
     @property
     def lease_end(self) -> float:
-        """What that reaper has confirmed to know."""
+        """The end of the lease that the reaper has confirmed."""
         return self._known_end if self.running else 0.0
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """The lease keeper's listener."""
+        """Queue the renewed lease for the reaper."""
         self._wanted_end = max(self._wanted_end, end)
-        self._told.set()
+        self._renewed.set()
 
     def on_lapsed(self, epoch: int) -> None:
-        """The reaper knows by itself."""
+        """Do nothing, since the reaper detects the expiry itself."""
 
     async def run(self, on_change: Callable[[], None]) -> None:
-        """Keep one running and tell it the lease."""
+        """Keep a reaper running and send it each renewal of the lease."""
         while True:
             if not self.running:
                 self._known_end = 0.0
@@ -206,10 +205,10 @@ class ReaperLink:
                 await self._find_or_start()
                 on_change()
             elif self._wanted_end > self._known_end:
-                await self._tell(on_change)
+                await self._send_lease(on_change)
             else:
-                self._told.clear()
-                await watched(lambda: not self.running, 0.05, self._told)
+                self._renewed.clear()
+                await poll_until(lambda: not self.running, 0.05, self._renewed)
 
     async def _find_or_start(self) -> None:
         await self._machine.wait(0.02, 0.15)
@@ -217,25 +216,25 @@ class ReaperLink:
         if reaper is None:
             reaper = self._machine.start_reaper(self._wanted_end)
         if reaper.watched is self._main:
-            self._present = reaper
+            self._reaper = reaper
             self._known_end = reaper.lease_end
         elif reaper.runs and reaper.retire():
             await self._machine.wait(0.02, 0.1)
             reaper.end()
         elif not reaper.runs:
-            reaper.end()  # it does not answer: main kills it
+            reaper.end()  # The main process kills an unresponsive reaper.
 
-    async def _tell(self, on_change: Callable[[], None]) -> None:
-        reaper = self._present
+    async def _send_lease(self, on_change: Callable[[], None]) -> None:
+        reaper = self._reaper
         end = self._wanted_end
         assert reaper is not None
         await self._machine.wait(0.0002, 0.005)
         if not reaper.runs:
-            await asyncio.sleep(2.0)  # it does not answer: it is killed, and another one started
+            await asyncio.sleep(2.0)  # An unresponsive reaper is killed and replaced after this timeout.
             if not reaper.runs:
                 reaper.end()
             return
-        if reaper.tell(end):
+        if reaper.extend_lease(end):
             renewed = self._known_end <= self._machine.boot()
             self._known_end = reaper.lease_end
             if renewed:

@@ -1,8 +1,8 @@
-"""Scenarios that a person writes and reads: commands, each with what came of it beside it.
+"""Transcript tests: hand-written scenarios in which each command is followed by its output.
 
-A transcript is a text file of blocks: a command, a line of four dashes, and the output until the next empty line. Lines
-that begin with `#` before a command are for people. `Script.run` plays the commands and gives the same file with the
-output as it is now.
+A transcript is a text file of blocks: a command, a line of four dashes, and the output up to the next empty line. Lines
+that begin with `#` before a command are comments. `Script.run` executes the commands and returns the same blocks with
+their current output.
 
     start 3 [2]                              a cluster of n1, n2, n3 that holds its leases and is led by n1 [and of
                                              the observers n4, n5]
@@ -38,14 +38,14 @@ from tests.simulation.script_views import Views
 from tests.simulation.world import World
 
 RULE = "----"
-PATIENCE = 60.0
-FIRST = "n1"
-_UNTOLD = re.compile(r"REFUSED refused: (limit|overlapping)|^ *\S+ +sim ")
+TIMEOUT_SECONDS = 60.0
+FIRST_LEADER = "n1"
+_HIDDEN_LINES = re.compile(r"REFUSED refused: (limit|overlapping)|^ *\S+ +sim ")
 
 
 @dataclass
 class Block:
-    """One command and its output."""
+    """A command with its comment and its output."""
 
     comment: list[str]
     command: str
@@ -53,7 +53,7 @@ class Block:
 
 
 def read(text: str) -> list[Block]:
-    """The blocks of a transcript; what stands behind the last command without a rule has no output yet."""
+    """Parse a transcript. A command that is not followed by dashes has no output yet."""
     blocks: list[Block] = []
     comment: list[str] = []
     output: list[str] | None = None
@@ -76,7 +76,7 @@ def read(text: str) -> list[Block]:
 
 
 def write(blocks: list[Block]) -> str:
-    """As a file."""
+    """Format the blocks as a transcript."""
     parts = []
     for block in blocks:
         comment = "\n".join(block.comment).strip("\n")
@@ -86,15 +86,15 @@ def write(blocks: list[Block]) -> str:
 
 
 class Script:
-    """One play of a transcript."""
+    """An execution of a transcript."""
 
     def __init__(self, name: str) -> None:
         self.world = World(name)
         self._cluster: Cluster | None = None
-        self._told = 0
+        self._trace_position = 0
 
     def run(self, blocks: list[Block]) -> list[Block]:
-        """The same blocks with the output as it is now. Stops at the first violation."""
+        """Run the commands and return the blocks with their current output. Stop at the first violation."""
         voters, observers, *_ = (int(word) for word in [*blocks[0].command.split()[1:], "0"])
         cluster = self._cluster = Cluster(self.world, voters, observers=observers, drift=False)
         cluster.restart_after = None
@@ -112,8 +112,8 @@ class Script:
         try:
             if word == "start":
                 self._wait(actions.ready)
-                actions.hand_over(FIRST)
-                self._wait(lambda: actions.leads(FIRST))
+                actions.hand_over(FIRST_LEADER)
+                self._wait(lambda: actions.leads(FIRST_LEADER))
             elif word == "advance":
                 self.world.run(self.world.now + float(rest.removesuffix("s")))
             elif word == "until":
@@ -124,25 +124,28 @@ class Script:
             else:
                 yield from self._act(actions, word, rest)
         finally:
-            lines = self.world.trace[self._told :]
-            self._told = len(self.world.trace)
-        yield from (short(line) for line in lines if not _UNTOLD.search(line))
+            lines = self.world.trace[self._trace_position :]
+            self._trace_position = len(self.world.trace)
+        yield from (shorten(line) for line in lines if not _HIDDEN_LINES.search(line))
 
     def _act(self, actions: Actions, word: str, rest: str) -> Iterator[str]:
-        """Something that is done, and the answer if somebody is asked."""
+        """Perform an action, and yield the response if it is a request to a peer."""
         pending = actions.do(word, rest)
         if pending is not None:
             self._wait(pending.done)
             yield f"answer: {pending.result()}"
 
     def _wait(self, condition: Callable[[], object]) -> None:
-        if not self.world.run(self.world.now + PATIENCE, lambda: bool(condition())) and not self.world.violations:
-            self.world.violated("SCRIPT", f"this did not happen in {PATIENCE:.0f} s")
+        if (
+            not self.world.run(self.world.now + TIMEOUT_SECONDS, lambda: bool(condition()))
+            and not self.world.violations
+        ):
+            self.world.violated("SCRIPT", f"this did not happen in {TIMEOUT_SECONDS:.0f} s")
 
 
-def short(line: str) -> str:
-    """A line of the trace with its instant to a tenth of a second and without log indices."""
-    seconds, who, text = line.split(None, 2)
-    if who == "log":
+def shorten(line: str) -> str:
+    """Shorten a line of the trace: round its time to a tenth of a second and drop the log index."""
+    seconds, source, text = line.split(None, 2)
+    if source == "log":
         text = re.sub(r"^\d+: ", "", text)
-    return f"{float(seconds):6.1f}  {who:<4} {text}"
+    return f"{float(seconds):6.1f}  {source:<4} {text}"

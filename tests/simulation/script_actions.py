@@ -1,4 +1,4 @@
-"""What the commands of a transcript do."""
+"""The commands of a transcript that act on the cluster."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from raftchaos.model.state.statuses import CoordinationMode
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, STRIKE
 from tests.simulation.machine import Machine
-from tests.simulation.nemesis import apart
+from tests.simulation.nemesis import pairs_between
 from tests.simulation.peer import PeerProcess
 from tests.simulation.service import PROBE, Outcome
-from tests.simulation.workload import either, remove
+from tests.simulation.workload import remove, with_branches
 
 MODES = {
     "parallel": CoordinationMode.PARALLEL,
@@ -41,38 +41,39 @@ DEADLINE = 120.0
 
 
 class Actions:
-    """Every command has a method of its name."""
+    """The actions of a transcript. Each command has a private method of the same name."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def do(self, word: str, rest: str) -> asyncio.Future[str] | None:
-        """Do it; the answer, if somebody was asked."""
+        """Perform a command, and return the future response if it is a request to a peer."""
         method: Callable[[str], asyncio.Future[str] | None] = getattr(self, f"_{word.replace('-', '_')}")
         return method(rest)
 
     def ready(self) -> bool:
-        """Every machine's peer is registered and holds a lease."""
+        """Return whether every machine's peer is registered and holds a lease."""
         peers = list(self._cluster.peers())
         return len(peers) == len(self._cluster.machines) and all(
-            peer.services.peer.node and peer.keeper.has_lease() and peer.registration.registered for peer in peers
+            peer.services.peer.node and peer.lease_renewer.has_lease() and peer.registration.registered
+            for peer in peers
         )
 
     def hand_over(self, name: str) -> None:
-        """Let this peer lead, so that a transcript can name the leader."""
+        """Transfer leadership to this peer, so that a transcript can name the leader."""
         leader = self._cluster.leader()
         if leader is not None and leader.name != name:
             leader.loop.call_soon(leader.replica.node.leader.begin_transfer, name)
 
     def leads(self, name: str) -> bool:
-        """It does, and everybody knows."""
+        """Return whether this peer is the acting leader."""
         leader = self._cluster.leader()
         return leader is not None and leader.name == name and leader.leader.acting
 
-    # ---- who
+    # ---- choosing machines and peers
 
     def machine(self, name: str) -> Machine:
-        """By its name, or `leader`, or `follower`."""
+        """Return the machine with this name, which may also be `leader` or `follower`."""
         leader = self._cluster.leader()
         if name == "leader":
             assert leader is not None, "nobody leads"
@@ -82,7 +83,7 @@ class Actions:
         return self._cluster.machines[name]
 
     def _peer(self, words: list[str]) -> PeerProcess:
-        """Who is asked: `at=NAME`, else the leader, else anybody."""
+        """Return the peer for a request: the one in `at=NAME`, else the leader, else any."""
         for word in words:
             if word.startswith("at="):
                 main = self.machine(word.removeprefix("at=")).main
@@ -90,7 +91,7 @@ class Actions:
                 return main
         return self._cluster.leader() or next(self._cluster.peers())
 
-    def _ask(self, words: list[str], work: Callable[[PeerProcess], Awaitable[Any]]) -> asyncio.Future[str]:
+    def _request(self, words: list[str], work: Callable[[PeerProcess], Awaitable[Any]]) -> asyncio.Future[str]:
         peer = self._peer(words)
 
         async def call() -> str:
@@ -98,7 +99,7 @@ class Actions:
                 answer = await work(peer)
             except RaftchaosError as error:
                 return f"{error.spec.code}: {error}"
-            return f"ok{_told(answer)}"
+            return f"ok{_format_response(answer)}"
 
         return peer.run(call())
 
@@ -113,40 +114,40 @@ class Actions:
             self._cluster.checks.history.submitted(name)
             return outcome
 
-        return self._ask(words, submit)
+        return self._request(words, submit)
 
     def _cancel(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.execute(CancelTask(task, "a user")))
+        return self._request(words, lambda peer: peer.services.execute(CancelTask(task, "a user")))
 
     def _pause(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.execute(PauseTask(task)))
+        return self._request(words, lambda peer: peer.services.execute(PauseTask(task)))
 
     def _resume_task(self, rest: str) -> asyncio.Future[str]:
         task, *words = rest.split()
-        return self._ask(words, lambda peer: peer.services.execute(ResumeTask(task)))
+        return self._request(words, lambda peer: peer.services.execute(ResumeTask(task)))
 
     def _halt(self, rest: str) -> asyncio.Future[str]:
         halt, *words = rest.split()
-        self._cluster.checks.halts.obeyed(self._peer(words))
-        return self._ask(words, lambda peer: peer.services.halt("a user", halt))
+        self._cluster.checks.halts.expect_prompt_revert(self._peer(words))
+        return self._request(words, lambda peer: peer.services.halt("a user", halt))
 
     def _resume(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.resume(None))
+        return self._request(rest.split(), lambda peer: peer.services.resume(None))
 
     def _drain(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], True)))
+        return self._request(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], True)))
 
     def _undrain(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], False)))
+        return self._request(rest.split(), lambda peer: peer.services.execute(DrainNode(rest.split()[0], False)))
 
     def _read(self, rest: str) -> asyncio.Future[str]:
-        async def look(peer: PeerProcess) -> str:
+        async def read(peer: PeerProcess) -> str:
             await peer.services.read_barrier()
             return ""
 
-        return self._ask([f"at={rest}"], look)
+        return self._request([f"at={rest}"], read)
 
     def _remove(self, rest: str) -> None:
         name, *words = rest.split()
@@ -154,35 +155,35 @@ class Actions:
         peer.run(remove(self._cluster, peer, self.machine(name).name))
 
     def _promote(self, rest: str) -> asyncio.Future[str]:
-        return self._ask(rest.split(), lambda peer: peer.services.promote_node(rest.split()[0]))
+        return self._request(rest.split(), lambda peer: peer.services.promote_node(rest.split()[0]))
 
-    # ---- trouble
+    # ---- failures
 
     def _service(self, rest: str) -> None:
-        self._cluster.service.become(cast(Outcome, rest))
+        self._cluster.service.set_health(cast(Outcome, rest))
 
     def _lead(self, rest: str) -> None:
         self.hand_over(rest)
 
     def _partition(self, rest: str) -> None:
         sides = [[self.machine(name).name for name in side.split()] for side in rest.split("|")]
-        self._cluster.network.cut(apart(*sides))
+        self._cluster.network.cut(pairs_between(*sides))
 
     def _one_way(self, rest: str) -> None:
-        one, other = ([self.machine(name).name for name in side.split()] for side in rest.split(">"))
-        self._cluster.network.cut({(a, b) for a in one for b in other})
+        sources, destinations = ([self.machine(name).name for name in side.split()] for side in rest.split(">"))
+        self._cluster.network.cut({(a, b) for a in sources for b in destinations})
 
     def _heal(self, rest: str) -> None:
         self._cluster.network.cut(set())
 
     def _kill(self, rest: str) -> None:
-        name, *what = rest.split()
+        name, *processes = rest.split()
         machine = self.machine(name)
-        if "proxy" in what or "all" in what:
+        if "proxy" in processes or "all" in processes:
             machine.kill_proxy()
-        if "reaper" in what or "all" in what:
+        if "reaper" in processes or "all" in processes:
             machine.kill_reaper()
-        if not what or "main" in what or "all" in what:
+        if not processes or "main" in processes or "all" in processes:
             machine.kill_main()
 
     def _restart(self, rest: str) -> None:
@@ -209,7 +210,7 @@ class Actions:
         self.machine(rest).power_cut()
 
     def _join(self, rest: str) -> None:
-        self.machine(rest).begin_anew()
+        self.machine(rest).reinstall()
 
     def _suspend(self, rest: str) -> None:
         self.machine(rest).freeze()
@@ -218,10 +219,10 @@ class Actions:
         self.machine(rest).thaw()
 
     def _fail_undo(self, rest: str) -> None:
-        self.machine(rest).let_undo_fail(True)
+        self.machine(rest).set_undo_fails(True)
 
     def _mend_undo(self, rest: str) -> None:
-        self.machine(rest).let_undo_fail(False)
+        self.machine(rest).set_undo_fails(False)
 
     def _fail_inject(self, rest: str) -> None:
         self.machine(rest).inject_fails = True
@@ -230,22 +231,25 @@ class Actions:
         self.machine(rest).inject_fails = False
 
     def _trap(self, rest: str) -> None:
-        name, moment, deed = rest.split()
+        name, moment, action = rest.split()
         assert moment == "inject"
         machine = self.machine(name)
-        machine.trap = machine.kill_main if deed == "kill" else machine.freeze_main
+        machine.trap = machine.kill_main if action == "kill" else machine.freeze_main
 
 
 def parse(name: str, words: list[str]) -> ResolvedOrchestration:
-    """`sequential burn:2 burn+latency:1.5 on=n1,n2 limit=1 …`; `either=CONDITION` is that of the last step but one."""
+    """Parse words such as `sequential burn:2 burn+latency:1.5 on=n1,n2 limit=1` into an experiment.
+
+    `either=CONDITION` chooses between the last two steps.
+    """
     options = dict(word.partition("=")[::2] for word in words if "=" in word)
     retries = int(options.get("retries", 1)), float(options["backoff"]) if "backoff" in options else None
     steps = tuple(
-        _step(f"step-{place}", word, retries, "continue" in words)
-        for place, word in enumerate((word for word in words if ":" in word), start=1)
+        _step(f"step-{number}", word, retries, "continue" in words)
+        for number, word in enumerate((word for word in words if ":" in word), start=1)
     )
     if "either" in options:
-        steps = either(steps, options["either"])
+        steps = with_branches(steps, options["either"])
     count = int(options["count"]) if "count" in options else None
     percent = int(options["percent"]) if "percent" in options else None
     names = tuple(options["on"].split(",")) if "on" in options else ()
@@ -269,18 +273,18 @@ def _rollout(counts: str, hold: float) -> ResolvedRollout | None:
     return ResolvedRollout(stages, hold) if stages else None
 
 
-def _step(name: str, word: str, retries: tuple[int, float | None], goes_on: bool) -> ResolvedStep:
+def _step(name: str, word: str, retries: tuple[int, float | None], continue_on_failure: bool) -> ResolvedStep:
     kinds, _, times = word.partition(":")
     seconds, _, delay = times.partition("@")
     faults = tuple(ResolvedFault(kind, PARAMETERS[kind], kind == STRIKE) for kind in kinds.split("+"))
-    return ResolvedStep(name, kinds, faults, float(seconds), float(delay or 0), goes_on, *retries)
+    return ResolvedStep(name, kinds, faults, float(seconds), float(delay or 0), continue_on_failure, *retries)
 
 
-def _told(answer: Any) -> str:
+def _format_response(answer: Any) -> str:
     result = getattr(answer, "result", None)
     if isinstance(result, dict):
-        told = {key: value for key, value in result.items() if key not in ("ok", "task", "maxNodes")}
-        return "".join(f" {key}={value}" for key, value in told.items())
+        fields = {key: value for key, value in result.items() if key not in ("ok", "task", "maxNodes")}
+        return "".join(f" {key}={value}" for key, value in fields.items())
     if hasattr(answer, "told"):
         return f" told={','.join(answer.told)} logged={answer.logged}"
     return f" {answer}" if answer else ""

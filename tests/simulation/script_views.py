@@ -1,4 +1,4 @@
-"""What a transcript can look at and expect: the newest state that any peer has, and what is on in truth."""
+"""The queries of a transcript, which read the newest state of any peer and the actual faults."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.simulation.cluster import Cluster
 
 
 class Views:
-    """Looks, never acts."""
+    """The read-only commands `until`, `expect` and `show`."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -21,7 +21,7 @@ class Views:
         return self._cluster.checks.state.state
 
     def condition(self, text: str) -> Callable[[], bool]:
-        """What `until` waits for."""
+        """Return the condition that `until` waits for."""
         match text.split():
             case ["leader"]:
                 return lambda: self._cluster.leader() is not None
@@ -45,37 +45,37 @@ class Views:
                 raise ValueError(f"found `until {text}`")
 
     def expect(self, text: str) -> Iterator[str]:
-        """`ok`, or what is there instead, which is a violation."""
-        found = self._found(text.split())
-        if found is None:
+        """Yield `ok`, or record a violation and yield the actual value."""
+        actual = self._mismatch(text.split())
+        if actual is None:
             yield "ok"
         else:
-            self._cluster.world.violated("EXPECTED", f"{text}, found {found}")
-            yield f"NOT SO: {found}"
+            self._cluster.world.violated("EXPECTED", f"{text}, found {actual}")
+            yield f"NOT SO: {actual}"
 
-    def _found(self, words: list[str]) -> str | None:
-        """What is there instead of what is expected; None if it is as expected."""
+    def _mismatch(self, words: list[str]) -> str | None:
+        """Return the actual value if it differs from the expected one, else None."""
         match words:
-            case ["task", task, *wanted]:
-                found = self._task(task)[: len(wanted)]
-            case ["faults", *wanted]:
-                found = self._faults() or ["none"]
-                wanted = [" ".join(wanted)] if wanted != ["none"] else wanted
-            case ["node", name, *wanted]:
+            case ["task", task, *expected]:
+                actual = self._task(task)[: len(expected)]
+            case ["faults", *expected]:
+                actual = self._faults() or ["none"]
+                expected = [" ".join(expected)] if expected != ["none"] else expected
+            case ["node", name, *expected]:
                 node = self._state.nodes.get(name)
-                found = ["unknown"] if node is None else [str(node.status), *(["drained"] if node.drained else [])]
-            case [("halted" | "running") as wanted_word]:
-                wanted = [wanted_word]
-                found = ["halted" if self._state.halted else "running"]
-            case ["leader", *wanted]:
+                actual = ["unknown"] if node is None else [str(node.status), *(["drained"] if node.drained else [])]
+            case [("halted" | "running") as expected_word]:
+                expected = [expected_word]
+                actual = ["halted" if self._state.halted else "running"]
+            case ["leader", *expected]:
                 leader = self._cluster.leader()
-                found = ["none" if leader is None else leader.name]
+                actual = ["none" if leader is None else leader.name]
             case _:
                 raise ValueError(f"found `expect {' '.join(words)}`")
-        return None if found == wanted else " ".join(found)
+        return None if actual == expected else " ".join(actual)
 
     def show(self, text: str) -> Iterator[str]:
-        """As lines."""
+        """Yield the output lines of `show`."""
         match text.split():
             case ["task", task]:
                 yield " ".join(self._task(task))
@@ -92,12 +92,12 @@ class Views:
                 raise ValueError(f"found `show {text}`")
 
     def _members(self) -> list[str]:
-        """As the leader has them."""
+        """Return the members in the leader's configuration."""
         leader = self._cluster.leader()
         if leader is None:
             return ["nobody leads"]
-        present = leader.replica.node.state.configuration
-        roles = {**dict.fromkeys(present.voters, "voter"), **dict.fromkeys(present.observers, "observer")}
+        configuration = leader.replica.node.state.configuration
+        roles = {**dict.fromkeys(configuration.voters, "voter"), **dict.fromkeys(configuration.observers, "observer")}
         return [f"{name} {role}" for name, role in sorted(roles.items())]
 
     def _task(self, task: str) -> list[str]:
@@ -113,9 +113,9 @@ class Views:
 
     def _runs(self, task: str) -> Iterator[str]:
         if task in self._state.finished_tasks:
-            ended = decode_summary(self._state.finished_tasks[task])
-            for run in ended.runs:
-                yield f"  {ended.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
+            summary = decode_summary(self._state.finished_tasks[task])
+            for run in summary.runs:
+                yield f"  {summary.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
         else:
             for run in self._state.runs_of(task):
                 yield f"  {run.id} on {run.node}: {run.status} {run.reason}".rstrip()

@@ -1,6 +1,6 @@
-"""Puts the simulated world in the places where the product reads this machine's clock, sockets and disk.
+"""Patch the places where the product uses the real clock, sockets and disk.
 
-Everything is undone at the end. Product code has no switch for simulations; what is replaced here are module names.
+The product has no switch for simulations, so module attributes are replaced and restored afterwards.
 """
 
 from __future__ import annotations
@@ -18,15 +18,18 @@ from raftchaos.consensus.transport import handshake
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
 from raftchaos.peer import membership
-from tests.simulation.joining import ask_once
+from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
 
 ProxyAnswer = Callable[[str, dict[str, Any]], dict[str, Any] | None]
-"""What the proxy process behind a socket path answers to a request; None if none is there. Raises OSError if silent."""
+"""Returns the response of the data plane at a socket path, or None if there is no data plane.
+
+It raises OSError if the data plane does not respond.
+"""
 
 
 class _Now:
-    """Which machine's clock is read outside of an event loop."""
+    """The holder of the machine clock that is read outside of an event loop."""
 
     boot: Callable[[], float] = staticmethod(lambda: 0.0)
 
@@ -36,18 +39,18 @@ def _boot_now() -> float:
 
 
 def use_clock(boot: Callable[[], float]) -> None:
-    """The reaper that runs now reads this clock."""
+    """Set the clock for the reaper that is about to run."""
     _Now.boot = staticmethod(boot)
 
 
 class _Undo:
-    """Reverts what is on at the simulated machines of the present world."""
+    """The holder of the current simulation's undo function."""
 
     of_world: Callable[[Mapping[str, Any]], dict[str, int]]
 
 
 def undo_simulated(step: Mapping[str, Any]) -> dict[str, int]:
-    """The undo step of the simulated faults that no proxy bears."""
+    """Run the undo step of a simulated fault outside the proxies."""
     return _Undo.of_world(step)
 
 
@@ -62,8 +65,13 @@ def installed(
     sync: Callable[[int], None],
     file_identity: Callable[[int], str],
 ) -> Iterator[None]:
-    """`undo` carries out the undo step of the simulated faults that no proxy bears; `sync` is told of every fsync.
-    `file_identity` names the disk that holds an open file.
+    """Install the patches for the duration of the context.
+
+    Args:
+        proxy_answer: Responds to the reaper's requests to the data plane.
+        undo: Runs the undo step of a simulated fault outside the proxies.
+        sync: Replaces fsync and fdatasync.
+        file_identity: Names the disk that holds an open file.
     """
 
     def ask_proxy(one_pass: plan.UndoPass, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
@@ -79,7 +87,7 @@ def installed(
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),
-            mock.patch.object(membership, "_request_join", ask_once),
+            mock.patch.object(membership, "_request_join", request_join_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):
             yield

@@ -1,4 +1,4 @@
-"""One seed: a cluster in trouble with users at work, then peace, in which all that was promised must come true."""
+"""The run of one seed: random failures under a workload, then a recovery in which the cluster must converge."""
 
 from __future__ import annotations
 
@@ -16,102 +16,105 @@ from tests.simulation.peer import PeerProcess
 from tests.simulation.workload import Workload
 from tests.simulation.world import World
 
-PEACE = 90.0
-"""Seconds in which every task must end once everything is whole: the longest are planned for 18 s, and one that
-nobody can run any more is skipped step by step."""
-LOOK = 0.2
-ALL = 20_000
-"""So many entries before a snapshot that there is none."""
+RECOVERY_SECONDS = 90.0
+"""The seconds within which every task must end after all failures are repaired.
+
+The longest tasks are planned for 18 s, and a task that no node can run is skipped step by step.
+"""
+POLL_INTERVAL_SECONDS = 0.2
+NEVER_SNAPSHOT = 20_000
+"""A snapshot threshold so high that it is never reached."""
 TIMEOUTS = (Timeouts(), Timeouts(election_min=0.6, election_max=1.2, heartbeat=0.15))
-"""Those of the product, and ones with fewer messages, which cost less."""
+"""The product's timeouts, and longer ones that need fewer messages and are cheaper to simulate."""
 
 
 @dataclass
 class Report:
-    """What became of a seed."""
+    """The result of one seed."""
 
     seed: int
     digest: int
     violations: list[str]
     trace: list[str]
     seconds: float
-    """Simulated."""
+    """The simulated duration."""
     counts: dict[str, int] = field(default_factory=dict)
 
     @property
     def failed(self) -> bool:
-        """Something was violated."""
+        """Whether any invariant was violated."""
         return bool(self.violations)
 
 
 class SeedRun:
-    """One run of one seed."""
+    """The run of one seed."""
 
     def __init__(self, seed: int, seconds: float) -> None:
         self.seed = seed
         self.seconds = seconds
         self.world = World(seed)
-        chance = self.world.chance("plan")
-        self.size = chance.choice((3, 3, 3, 3, 4, 5))
-        self.observers = self.world.chance("observers").choice((0, 0, 0, 1, 2))
-        unruly = chance.choice((0.0, 0.0, 0.02))
-        timeouts = chance.choice(TIMEOUTS)
-        kept = chance.choice((25, 60, ALL))
+        rng = self.world.rng("plan")
+        self.size = rng.choice((3, 3, 3, 3, 4, 5))
+        self.observers = self.world.rng("observers").choice((0, 0, 0, 1, 2))
+        message_faults = rng.choice((0.0, 0.0, 0.02))
+        timeouts = rng.choice(TIMEOUTS)
+        entries_before_snapshot = rng.choice((25, 60, NEVER_SNAPSHOT))
         self.cluster = Cluster(
             self.world,
             self.size,
             observers=self.observers,
-            unruly=unruly,
+            message_faults=message_faults,
             timeouts=timeouts,
-            entries_before_snapshot=kept,
+            entries_before_snapshot=entries_before_snapshot,
         )
         for machine in self.cluster.machines.values():
-            machine.slowest_revert = chance.choice((0.1, 0.5, 1.4))
-            machine.slowest_undo = chance.choice((0.0, 0.3, 1.3))
-        self.workload = Workload(self.cluster, every=chance.choice((0.15, 0.3)), burden=chance.choice((0.02, 0.15)))
-        self.patience = chance.choice((3.0,) * 7 + (PEACE,))
-        """Tasks that have not ended so many seconds after everything was put right are cancelled, mostly: waiting for
-        one another they may take a minute, and nothing new happens in it."""
-        self.put_right_at = seconds
+            machine.slowest_revert = rng.choice((0.1, 0.5, 1.4))
+            machine.slowest_undo = rng.choice((0.0, 0.3, 1.3))
+        self.workload = Workload(self.cluster, every=rng.choice((0.15, 0.3)), filler_weight=rng.choice((0.02, 0.15)))
+        self.cancel_after = rng.choice((3.0,) * 7 + (RECOVERY_SECONDS,))
+        """The seconds after the repair at which unfinished tasks are cancelled.
+
+        This is usually short, since tasks that wait for each other can take a minute in which nothing new happens.
+        """
+        self.repaired_at = seconds
         self.nemesis = Nemesis(
             self.cluster,
-            every=chance.choice((0.4, 0.8, 1.6)),
-            removals=chance.random() < 0.3,
+            every=rng.choice((0.4, 0.8, 1.6)),
+            removals=rng.random() < 0.3,
         )
 
     def run(self) -> Report:
-        """Trouble, peace, and the last look."""
+        """Run the failure phase, the recovery and the final checks."""
         with self.cluster:
             self.workload.begin()
             self.nemesis.begin()
             self.world.run(self.seconds)
             self.workload.end()
             self.nemesis.end()
-            self._make_peace()
-            self._wait_for_peace()
-            self._agree()
+            self._unblock_periodically()
+            self._wait_for_recovery()
+            self._check_agreement()
             checks = self.cluster.checks
             counts = {
                 "events": self.world.events,
                 "injections": checks.faults.injections,
                 "answers": checks.history.answers,
                 "accepted": len(checks.history.accepted),
-                **{f"deed {name.strip('_')}": count for name, count in sorted(self.nemesis.deeds.items())},
+                **{f"deed {name.strip('_')}": count for name, count in sorted(self.nemesis.action_counts.items())},
                 **{f"log {kind}": count for kind, count in sorted(checks.state.kinds.items())},
             }
         return Report(self.seed, self.world.digest, self.world.violations, self.world.trace, self.world.now, counts)
 
-    # ---- peace
+    # ---- recovery
 
-    def _make_peace(self) -> None:
-        """What users put on hold, they let go on: halts, drains and pauses, as often as it takes, since their last word
-        may still be under way."""
+    def _unblock_periodically(self) -> None:
+        """Lift halts, drains and pauses repeatedly, since the users' last requests may still be in flight."""
         leader = self.cluster.leader()
-        if self._missing() and leader is not None:
-            leader.run(self._let_go_on(leader))
-        self.world.at(1.0, self._make_peace)
+        if self._recovery_obstacle() and leader is not None:
+            leader.run(self._unblock(leader))
+        self.world.at(1.0, self._unblock_periodically)
 
-    async def _let_go_on(self, peer: PeerProcess) -> None:
+    async def _unblock(self, peer: PeerProcess) -> None:
         state = peer.state.state
         try:
             if state.halted:
@@ -120,28 +123,28 @@ class SeedRun:
                 if node.drained:
                     await peer.services.execute(DrainNode(name, False))
             for name, schedule in sorted(state.schedules.items()):
-                if not _is_due(peer, schedule):  # what is due has to start first, or to say why not
+                if not _is_due(peer, schedule):  # A due schedule must first fire or record why it did not.
                     await peer.services.execute(DropSchedule(name))
             for name, task in sorted(state.tasks.items()):
-                if self.world.now > self.put_right_at + self.patience and task.final_status is None:
+                if self.world.now > self.repaired_at + self.cancel_after and task.final_status is None:
                     await peer.services.execute(CancelTask(name, "enough"))
                 elif task.status is TaskStatus.PAUSED:
                     await peer.services.execute(ResumeTask(name))
         except RaftchaosError as error:
             self.world.note("user", f"peace: {error}")
 
-    def _wait_for_peace(self) -> None:
-        end = self.world.now + PEACE
+    def _wait_for_recovery(self) -> None:
+        end = self.world.now + RECOVERY_SECONDS
         while not self.world.violations:
-            self.world.run(self.world.now + LOOK)
-            missing = self._missing()
-            if not missing:
+            self.world.run(self.world.now + POLL_INTERVAL_SECONDS)
+            obstacle = self._recovery_obstacle()
+            if not obstacle:
                 return
             if self.world.now >= end:
-                self.world.violated("G4", f"{PEACE:.0f} s after everything was put right: {missing}")
+                self.world.violated("G4", f"{RECOVERY_SECONDS:.0f} s after everything was put right: {obstacle}")
 
-    def _missing(self) -> str:
-        """What peace still lacks; "" if nothing."""
+    def _recovery_obstacle(self) -> str:
+        """Return why the cluster has not recovered yet, or an empty string if it has."""
         leader = self.cluster.leader()
         if leader is None:
             return "there is no leader"
@@ -155,7 +158,7 @@ class SeedRun:
                 return f"{machine.name} does not run"
             if node is None or node.status is not NodeStatus.ACTIVE or node.incarnation != machine.incarnation:
                 return f"{machine.name} is not active in the registry"
-            if not machine.main.keeper.has_lease():
+            if not machine.main.lease_renewer.has_lease():
                 return f"{machine.name} holds no lease"
             if machine.effects:
                 return f"{sorted(machine.effects)} was not reverted on {machine.name}"
@@ -165,14 +168,13 @@ class SeedRun:
                 return f"{machine.name} knows other members than the leader"
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
-        left = self.cluster.checks.history.unfinished(leader)
-        if state.halted or left or state.tasks:
-            return f"halted {sorted(state.halts)}, not ended: {sorted({*left, *state.tasks})}"
+        unfinished = self.cluster.checks.history.unfinished(leader)
+        if state.halted or unfinished or state.tasks:
+            return f"halted {sorted(state.halts)}, not ended: {sorted({*unfinished, *state.tasks})}"
         return ""
 
-    def _agree(self) -> None:
-        """Everybody has the same state and the same members: the machines that are there, with the votes that they were
-        given."""
+    def _check_agreement(self) -> None:
+        """Check that all peers have the same state, and a configuration that matches the machines' roles."""
         if self.world.violations:
             return
         peers = [peer for peer in self.cluster.peers() if not peer.replica.removed]
@@ -182,10 +184,12 @@ class SeedRun:
         machines = {name: machine for name, machine in self.cluster.machines.items() if not machine.removed}
         voters = {name for name, machine in machines.items() if not machine.observer}
         for peer in peers:
-            found = peer.replica.node.state.configuration
-            if not voters <= set(found.voters) or {*found.voters, *found.observers} != set(machines):
-                told = f"{sorted(voters)} of {sorted(machines)} were given a vote, {peer.name} knows {found}"
-                self.world.violated("MEMBERS", told)
+            configuration = peer.replica.node.state.configuration
+            if not voters <= set(configuration.voters) or {*configuration.voters, *configuration.observers} != set(
+                machines
+            ):
+                message = f"{sorted(voters)} of {sorted(machines)} were given a vote, {peer.name} knows {configuration}"
+                self.world.violated("MEMBERS", message)
 
 
 def _is_due(peer: PeerProcess, schedule: Schedule) -> bool:

@@ -1,4 +1,4 @@
-"""Seeds as other processes run them."""
+"""The entry points with which worker processes run seeds."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ import logging
 
 from tests.simulation.seed_run import Report, SeedRun
 
-GARBAGE = 50_000
-"""Objects after which Python looks for rings of them. It does so after 700, and a simulation makes few rings."""
+GC_THRESHOLD = 50_000
+"""The allocations between garbage collections. The default is 700, but a simulation creates few cycles."""
 
 
 def run_seed(seed: int, seconds: float) -> Report:
-    """One seed, without the product's log lines; they would say what the trace says."""
+    """Run one seed with logging disabled, since the log would only repeat the trace."""
     logging.disable(logging.CRITICAL)
-    usual = gc.get_threshold()
-    gc.freeze()  # modules and what they hold stay
-    gc.set_threshold(GARBAGE)
+    old_threshold = gc.get_threshold()
+    gc.freeze()  # Modules and their objects are never collected.
+    gc.set_threshold(GC_THRESHOLD)
     try:
         return SeedRun(seed, seconds).run()
     finally:
-        gc.freeze()  # a process that was killed must never go on, not even to tidy up: its files are another's by now
-        gc.set_threshold(*usual)
+        # Finalizers of killed processes must never run, since other processes now own their files.
+        gc.freeze()
+        gc.set_threshold(*old_threshold)
         logging.disable(logging.NOTSET)
 
 
 def run_seed_briefly(seed: int, seconds: float) -> Report:
-    """The same; only a failing one brings its trace along."""
+    """Run one seed, and keep its trace only if it fails."""
     report = run_seed(seed, seconds)
     if not report.failed:
         report.trace = []

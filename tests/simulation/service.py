@@ -1,4 +1,4 @@
-"""The service that experiments are about: it is well or not, by whatever drives the simulation, and nodes ask it."""
+"""The simulated service under test, whose health the simulation sets and the nodes probe."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ if TYPE_CHECKING:
     from tests.simulation.world import World
 
 Outcome = Literal["ok", "bad", "unknown"]
-ASKED_EVERY = 0.5
-PROBE = ResolvedProbe("answers", "http", {}, {}, interval_seconds=ASKED_EVERY, timeout_seconds=0.5)
+PROBE_INTERVAL_SECONDS = 0.5
+PROBE = ResolvedProbe("answers", "http", {}, {}, interval_seconds=PROBE_INTERVAL_SECONDS, timeout_seconds=0.5)
 
 
 class Service:
-    """Remembers how it was, and since when."""
+    """A service that records the history of its health."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -27,42 +27,42 @@ class Service:
 
     @property
     def now(self) -> Outcome:
-        """How it is."""
+        """The current health."""
         return self.times[-1][1]
 
-    def become(self, outcome: Outcome) -> None:
-        """From now on."""
+    def set_health(self, outcome: Outcome) -> None:
+        """Change the health."""
         if outcome != self.now:
             self._world.note("sim", f"the service is {outcome}")
             self.times.append((self._world.now, outcome))
 
-    def longest(self, first: float, last: float, *, well: bool) -> float:
-        """The longest time in this span in which it was well, or not, seconds."""
-        ends = [at for at, _ in self.times[1:]] + [last]
+    def longest_period(self, first: float, last: float, *, healthy: bool) -> float:
+        """Return the seconds of the longest healthy or unhealthy period between `first` and `last`."""
+        ends = [start for start, _ in self.times[1:]] + [last]
         spans = [
-            min(end, last) - max(at, first)
-            for (at, outcome), end in zip(self.times, ends, strict=True)
-            if (outcome == "ok") is well
+            min(end, last) - max(start, first)
+            for (start, outcome), end in zip(self.times, ends, strict=True)
+            if (outcome == "ok") is healthy
         ]
         return max([0.0, *spans])
 
 
 class Prober:
-    """The process that asks probes, on one machine."""
+    """The simulated probe process of one machine."""
 
     def __init__(self, peer: PeerProcess) -> None:
         self._peer = peer
-        self._asking: dict[str, asyncio.Task[None]] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def query(self, probes: Mapping[str, ResolvedProbe]) -> None:
-        """Ask these from now on, and no others."""
-        for key in self._asking.keys() - probes.keys():
-            self._asking.pop(key).cancel()
-        for key in sorted(probes.keys() - self._asking.keys()):
-            self._asking[key] = self._peer.run(self._ask(key, probes[key]))
+        """Replace the set of running probes."""
+        for key in self._tasks.keys() - probes.keys():
+            self._tasks.pop(key).cancel()
+        for key in sorted(probes.keys() - self._tasks.keys()):
+            self._tasks[key] = self._peer.run(self._run_probe(key, probes[key]))
 
-    async def _ask(self, key: str, probe: ResolvedProbe) -> None:
+    async def _run_probe(self, key: str, probe: ResolvedProbe) -> None:
         while True:
-            found = self._peer.machine.cluster.service.now
-            self._peer.observer.on_probe_result(key, FAILURE_BY_OUTCOME[found], 0.0)
+            outcome = self._peer.machine.cluster.service.now
+            self._peer.sample_reporter.on_probe_result(key, FAILURE_BY_OUTCOME[outcome], 0.0)
             await asyncio.sleep(probe.interval_seconds)

@@ -1,4 +1,4 @@
-"""A newcomer under the name of a removed peer reads its name's past in a log that comes in many pieces."""
+"""Test a new peer that reuses the name of a removed one and receives the log in many messages."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from tests.simulation.script_actions import Actions
 from tests.simulation.workload import remove
 from tests.simulation.world import World
 
-PIECES = 3
-PIECE = 300_000
-"""Entries, and the bytes in each: more than one message takes."""
+LARGE_ENTRIES = 3
+ENTRY_BYTES = 300_000
+"""The size of each large entry, which is more than fits into one message."""
 NAME = "n4"
 
 
-def test_a_newcomer_does_not_end_because_of_what_it_reads_of_the_removed_one() -> None:
+def test_a_new_peer_ignores_the_removal_of_its_predecessor_in_the_log() -> None:
     world = World("a newcomer")
     with Cluster(world, 4) as cluster:
         actions = Actions(cluster)
@@ -24,12 +24,12 @@ def test_a_newcomer_does_not_end_because_of_what_it_reads_of_the_removed_one() -
         assert world.run(10, lambda: actions.leads("n1")), world.trace
         leader = cluster.machines["n1"].main
         assert leader is not None
-        for number in range(PIECES):
-            command = encode(SubmitTask(f"t{number}", {"no orchestration": "x" * PIECE}))
+        for number in range(LARGE_ENTRIES):
+            command = encode(SubmitTask(f"t{number}", {"no orchestration": "x" * ENTRY_BYTES}))
             leader.run(leader.replica.propose(f"x:{number}", command))
-        assert world.run(20, lambda: leader.replica.status().commit_index > PIECES), world.trace
+        assert world.run(20, lambda: leader.replica.status().commit_index > LARGE_ENTRIES), world.trace
         leader.run(remove(cluster, leader, NAME))
         assert world.run(30, lambda: machine.removed and machine.main is None), world.trace
-        machine.begin_anew()
+        machine.reinstall()
         assert world.run(60, actions.ready), world.trace
         assert (machine.incarnation, world.violations) == (1, [])

@@ -1,4 +1,4 @@
-"""Peers of two releases in one cluster: what the older one does not know waits until it runs the later one too."""
+"""Test a cluster with two releases: a command waits until every peer runs a release that knows it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OLDER = "n3"
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """Led by n1; n3 runs the older release."""
+    """A cluster that n1 leads, and in which n3 runs the older release."""
     cluster = Cluster(World(request.node.name), 3)
     cluster.restart_after = (0.2, 0.5)
     for name, machine in cluster.machines.items():
@@ -37,19 +37,19 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 def until(cluster: Cluster, condition: Any) -> None:
-    """Let time pass; a minute at most, and nothing may be violated."""
+    """Run until the condition holds. Fail after a simulated minute or on a violation."""
     assert cluster.world.run(cluster.world.now + 60, lambda: bool(condition())), cluster.world.trace[-30:]
 
 
-def main(cluster: Cluster, name: str = LEADER) -> PeerProcess:
-    """The peer on this machine."""
-    found = cluster.machines[name].main
-    assert found is not None
-    return found
+def peer_on(cluster: Cluster, name: str = LEADER) -> PeerProcess:
+    """Return the main process of a machine."""
+    process = cluster.machines[name].peer_on
+    assert process is not None
+    return process
 
 
-def ask(cluster: Cluster, work: Awaitable[Any]) -> Any:
-    """What n1 answers, or the error that it raises."""
+def call_leader(cluster: Cluster, work: Awaitable[Any]) -> Any:
+    """Run a request on n1 and return its result or its error."""
 
     async def call() -> Any:
         try:
@@ -57,30 +57,32 @@ def ask(cluster: Cluster, work: Awaitable[Any]) -> Any:
         except RaftchaosError as error:
             return error
 
-    task = main(cluster).run(call())
+    task = peer_on(cluster).run(call())
     until(cluster, task.done)
     return task.result()
 
 
 def start_as(cluster: Cluster, release: str) -> None:
-    """The older peer is started again with this release."""
+    """Restart the older peer with this release."""
     machine = cluster.machines[OLDER]
     machine.version = release
     machine.kill_main()
 
 
 def upgrade(cluster: Cluster) -> None:
-    """Until the registry says that all run the later release."""
+    """Upgrade the older peer and wait until the registry shows it."""
     start_as(cluster, NEW)
-    until(cluster, lambda: main(cluster).state.state.nodes[OLDER].version == NEW)
+    until(cluster, lambda: peer_on(cluster).state.state.nodes[OLDER].version == NEW)
 
 
 def drain(cluster: Cluster) -> Any:
-    """Ask for it."""
-    return ask(cluster, main(cluster).services.execute(c.DrainNode("n2", True)))
+    """Request a drain of n2."""
+    return call_leader(cluster, peer_on(cluster).services.execute(c.DrainNode("n2", True)))
 
 
-def test_what_a_user_asks_for_is_refused_until_all_know_it(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_user_command_is_refused_until_all_peers_are_upgraded(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(c.DrainNode, "since", NEW)
     refused = drain(cluster)
     assert isinstance(refused, Refused)
@@ -91,21 +93,21 @@ def test_what_a_user_asks_for_is_refused_until_all_know_it(cluster: Cluster, mon
     until(cluster, lambda: all(peer.state.state.nodes["n2"].drained for peer in cluster.peers()))
 
 
-def test_what_the_leader_decides_waits_until_all_know_it(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_leader_command_waits_until_all_peers_are_upgraded(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(c.PlanRuns, "since", NEW)
     orchestration = parse("t1", ["parallel", "burn:0.5"])
-    assert ask(cluster, main(cluster).services.submit("t1", orchestration)).result["ok"]
+    assert call_leader(cluster, peer_on(cluster).services.submit("t1", orchestration)).result["ok"]
     cluster.world.run(cluster.world.now + 3)
-    assert not main(cluster).state.state.runs_of("t1")
+    assert not peer_on(cluster).state.state.runs_of("t1")
     upgrade(cluster)
     until(cluster, lambda: all("t1" in peer.state.state.finished_tasks for peer in cluster.peers()))
-    assert decode_summary(main(cluster).state.state.finished_tasks["t1"]).verdict == "observed"
+    assert decode_summary(peer_on(cluster).state.state.finished_tasks["t1"]).verdict == "observed"
     assert not cluster.world.violations
 
 
-def test_a_peer_that_comes_back_older_stops_before_it_differs(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_downgraded_peer_stops_before_its_state_diverges(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(c.DrainNode, "since", NEW)
     upgrade(cluster)
     drain(cluster)

@@ -1,4 +1,4 @@
-"""Twenty clusters in trouble; `.ci/run` has more. A failing one is repeated by `make simulate SEED=n SECONDS=8`."""
+"""Test twenty seeds; `.ci/run` runs more. Repeat a failing one with `make simulate SEED=n SECONDS=8`."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.simulation.seeds import run_seed
 
 SEEDS = 20
 BATCH = 10
-SECONDS = 8.0  # of trouble; with the peace that follows a seed lasts some thirteen simulated seconds
+SECONDS = 8.0  # The failure phase. With the recovery, a seed lasts about 13 simulated seconds.
 ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize("first", range(1, SEEDS + 1, BATCH))
-def test_nothing_that_is_guaranteed_is_broken(first: int) -> None:
-    """Nor is it easy: faults are on, tasks are accepted and the log moves, in spite of all that goes wrong."""
+def test_no_invariant_is_violated(first: int) -> None:
+    """The counts show that the runs are not trivial: faults are injected and tasks are accepted."""
     counts: Counter[str] = Counter()
     for seed in range(first, first + BATCH):
         report = run_seed(seed, SECONDS)
@@ -33,9 +33,11 @@ def test_nothing_that_is_guaranteed_is_broken(first: int) -> None:
 
 @pytest.mark.parametrize("seed", [41, 111])
 def test_a_seed_gives_the_same_trace_in_another_process(seed: int) -> None:
-    """One with another hash seed, and other addresses in memory."""
+    """The other process has a different hash seed and different memory addresses."""
     command = [sys.executable, "-m", "tests.simulation", "--digests", "--seeds", "1"]
     command += ["--first", str(seed), "--seconds", str(SECONDS)]
     environment = {**os.environ, "PYTHONHASHSEED": str(seed), "PYTHONPATH": str(ROOT)}
-    again = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=100, check=True)
-    assert again.stdout.split() == [str(seed), str(run_seed(seed, SECONDS).digest)]
+    process = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=100, check=True
+    )
+    assert process.stdout.split() == [str(seed), str(run_seed(seed, SECONDS).digest)]

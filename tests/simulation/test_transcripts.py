@@ -1,4 +1,4 @@
-"""Every transcript in `testdata` comes out as it is written there. `--rewrite` writes it anew."""
+"""Test that every transcript in `testdata` reproduces its output. `--rewrite` updates the files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ FILES = sorted(FOLDER.glob("*.txt"))
 
 
 @pytest.mark.parametrize("file", FILES, ids=[file.stem for file in FILES])
-def test_it_comes_out_as_written(file: Path, request: pytest.FixtureRequest) -> None:
+def test_transcript_reproduces_its_output(file: Path, request: pytest.FixtureRequest) -> None:
     blocks = read(file.read_text())
     script = Script(file.stem)
     logging.disable(logging.CRITICAL)
@@ -26,10 +26,10 @@ def test_it_comes_out_as_written(file: Path, request: pytest.FixtureRequest) -> 
         file.write_text(played)
     assert not script.world.violations, "\n".join([*script.world.trace[-40:], *script.world.violations])
     assert played == file.read_text(), (
-        "it comes out otherwise; if that is right, run with --rewrite and review the diff"
+        "the output differs; if the new output is right, run with --rewrite and review the diff"
     )
 
 
-def test_there_are_enough_and_each_says_what_it_shows() -> None:
+def test_there_are_enough_transcripts_and_each_has_a_description() -> None:
     assert len(FILES) >= 25
     assert all(file.read_text().startswith("# ") for file in FILES)

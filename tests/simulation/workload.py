@@ -1,6 +1,6 @@
-"""What users do: they submit, cancel, pause, halt, drain and read, at any peer, and try again when nobody answers.
+"""Simulated users, who submit, cancel, pause, halt, drain and read at any peer, and who retry.
 
-Says what was answered to `HistoryCheck`; judges nothing itself.
+The responses go to `HistoryCheck`. This module checks nothing itself.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ DEADLINE = 60.0
 SESSIONS = 3
 OPEN_TASKS = 5
 SCHEDULES = 2
-WATCHED = 0.3
-"""Part of the tasks that have a steady state."""
+STEADY_STATE_SHARE = 0.3
+"""The share of tasks that have a steady state."""
 CONDITIONS = (
     "true",
     "false",
@@ -44,58 +44,58 @@ CONDITIONS = (
     "steps.s0.status == 'failed'",
     "1 / 0 > 1",
 )
-"""Of steps, for the leader to decide; nobody can decide the last one."""
+"""Step conditions for the leader to evaluate. The last one cannot be evaluated."""
 UNANSWERED = (NoQuorum, OutcomeUnknown, Busy)
 
-Done = Callable[[Any], None]
+ResponseHandler = Callable[[Any], None]
 
 
-def either(steps: tuple[ResolvedStep, ...], expression: str) -> tuple[ResolvedStep, ...]:
-    """The last step takes place if the one before it does not, for its condition."""
-    *before, then, other = steps
+def with_branches(steps: tuple[ResolvedStep, ...], expression: str) -> tuple[ResolvedStep, ...]:
+    """Make the last two steps the "then" and the "else" branch of a condition."""
+    *before, then_step, else_step = steps
     when = Condition(len(before), expression)
-    return (*before, replace(then, when=when), replace(other, when=replace(when, expected_value=False)))
+    return (*before, replace(then_step, when=when), replace(else_step, when=replace(when, expected_value=False)))
 
 
 class Workload:
-    """Users at work from `begin` until `end`."""
+    """A source of random user requests between `begin` and `end`."""
 
-    def __init__(self, cluster: Cluster, *, every: float = 0.25, burden: float = 0.1) -> None:
-        """One action every so many seconds; `burden` is the part of them that only makes the log grow."""
+    def __init__(self, cluster: Cluster, *, every: float = 0.25, filler_weight: float = 0.1) -> None:
+        """Act every `every` seconds on average. `filler_weight` weights the actions that only grow the log."""
         self._cluster = cluster
         self._world = cluster.world
-        self._chance = cluster.world.chance("users")
-        self._probes = cluster.world.chance("probes")
-        self._strikes = cluster.world.chance("strikes")
-        self._flows = cluster.world.chance("flows")
-        self._conditions = cluster.world.chance("conditions")
-        self._schedules = cluster.world.chance("schedules")
-        self._every = every
-        self._burden = burden
+        self._rng = cluster.world.rng("users")
+        self._probe_rng = cluster.world.rng("probes")
+        self._strike_rng = cluster.world.rng("strikes")
+        self._flow_rng = cluster.world.rng("flows")
+        self._condition_rng = cluster.world.rng("conditions")
+        self._schedule_rng = cluster.world.rng("schedules")
+        self._mean_interval = every
+        self._filler_weight = filler_weight
         self._history = cluster.checks.history
         self._sessions = [Session(f"client {number}") for number in range(SESSIONS)]
         self._tasks = 0
-        self._working = False
+        self._running = False
         self._count = 0
 
     def begin(self) -> None:
-        """From now on."""
-        self._working = True
+        """Start sending requests."""
+        self._running = True
         self._world.at(0.5, self._act)
 
     def end(self) -> None:
-        """Nothing new is asked for; what was asked may still be answered."""
-        self._working = False
+        """Stop sending requests. Pending ones may still complete."""
+        self._running = False
 
     def _act(self) -> None:
-        if not self._working:
+        if not self._running:
             return
-        self._world.at(self._chance.expovariate(1 / self._every), self._act)
+        self._world.at(self._rng.expovariate(1 / self._mean_interval), self._act)
         peers = list(self._cluster.peers())
         if not peers:
             return
         self._count += 1
-        peer = self._chance.choice(peers)
+        peer = self._rng.choice(peers)
         actions: list[tuple[float, Callable[[PeerProcess], None]]] = [
             (0.34 if self._open_tasks() < OPEN_TASKS else 0.0, self._submit),
             (0.20, self._read),
@@ -108,134 +108,151 @@ class Workload:
             (0.02, self._drain),
             (0.08 if self._drained() else 0.0, self._undrain),
             (0.04 if len(self._cluster.checks.state.state.schedules) < SCHEDULES else 0.0, self._schedule),
-            (self._burden, self._burden_log),
+            (self._filler_weight, self._grow_log),
         ]
         weights = [weight for weight, _ in actions]
-        self._chance.choices([action for _, action in actions], weights)[0](peer)
+        self._rng.choices([action for _, action in actions], weights)[0](peer)
 
-    # ---- asking
+    # ---- sending requests
 
-    def _ask(self, peer: PeerProcess, what: str, work: Callable[[PeerProcess], Awaitable[Any]], done: Done) -> None:
-        """Ask a peer, and others if it does not answer; `done` gets the answer."""
-        self._world.note("user", f"{what} at {peer.name}")
-        self._try(peer, what, work, done, TRIES)
+    def _request(
+        self,
+        peer: PeerProcess,
+        description: str,
+        work: Callable[[PeerProcess], Awaitable[Any]],
+        on_response: ResponseHandler,
+    ) -> None:
+        """Send a request to a peer, retry at others if necessary, and pass the response to `on_response`."""
+        self._world.note("user", f"{description} at {peer.name}")
+        self._try(peer, description, work, on_response, TRIES)
 
-    def _try(self, peer: PeerProcess, what: str, work: Callable[..., Awaitable[Any]], done: Done, left: int) -> None:
+    def _try(
+        self,
+        peer: PeerProcess,
+        description: str,
+        work: Callable[..., Awaitable[Any]],
+        on_response: ResponseHandler,
+        attempts_left: int,
+    ) -> None:
         if peer.dead:
-            self._again(what, work, done, left - 1)
+            self._retry(description, work, on_response, attempts_left - 1)
             return
 
         async def call() -> None:
             try:
                 answer = await work(peer)
             except UNANSWERED as error:
-                self._world.note("user", f"{what}: {type(error).__name__} from {peer.name}")
-                self._again(what, work, done, left - 1)
+                self._world.note("user", f"{description}: {type(error).__name__} from {peer.name}")
+                self._retry(description, work, on_response, attempts_left - 1)
             except RaftchaosError as error:
-                self._world.note("user", f"{what}: {error.spec.code} from {peer.name}: {error}"[:200])
+                self._world.note("user", f"{description}: {error.spec.code} from {peer.name}: {error}"[:200])
             else:
-                done(answer)
+                on_response(answer)
 
         peer.run(call())
 
-    def _again(self, what: str, work: Callable[..., Awaitable[Any]], done: Done, left: int) -> None:
+    def _retry(
+        self, description: str, work: Callable[..., Awaitable[Any]], on_response: ResponseHandler, attempts_left: int
+    ) -> None:
         peers = list(self._cluster.peers())
-        if left and peers and self._working:
-            peer = self._chance.choice(peers)
-            self._world.at(self._chance.uniform(0.01, 0.5), lambda: self._try(peer, what, work, done, left))
+        if attempts_left and peers and self._running:
+            peer = self._rng.choice(peers)
+            self._world.at(
+                self._rng.uniform(0.01, 0.5), lambda: self._try(peer, description, work, on_response, attempts_left)
+            )
 
-    def _write(self, peer: PeerProcess, what: str, work: Callable[[PeerProcess], Awaitable[Any]]) -> None:
-        asked = self._history.asked()
+    def _write(self, peer: PeerProcess, description: str, work: Callable[[PeerProcess], Awaitable[Any]]) -> None:
+        index_at_request = self._history.begin_request()
 
-        def done(outcome: Any) -> None:
-            self._world.note("user", f"{what}: done")
-            self._history.written(asked, outcome.index, what)
+        def on_response(outcome: Any) -> None:
+            self._world.note("user", f"{description}: done")
+            self._history.written(index_at_request, outcome.index, description)
 
-        self._ask(peer, what, work, done)
+        self._request(peer, description, work, on_response)
 
-    # ---- what they ask
+    # ---- the requests
 
     def _submit(self, peer: PeerProcess) -> None:
         self._tasks += 1
         task = f"t{self._tasks}"
         orchestration = self.orchestration(task)
-        asked = self._history.asked()
+        index_at_request = self._history.begin_request()
 
-        def done(outcome: Any) -> None:
+        def on_response(outcome: Any) -> None:
             self._world.note("user", f"submit {task}: accepted")
             self._history.submitted(task)
             if not outcome.result.get("repeated") and not outcome.result.get("existing"):
-                self._history.written(asked, outcome.index, f"submit {task}")
+                self._history.written(index_at_request, outcome.index, f"submit {task}")
 
-        self._ask(
+        self._request(
             peer,
             f"submit {task} {orchestration.mode}",
-            lambda p: p.services.submit(task, orchestration),
-            done,
+            lambda target: target.services.submit(task, orchestration),
+            on_response,
         )
 
     def _schedule(self, peer: PeerProcess) -> None:
-        """An experiment that is due about every two seconds, by clocks that go differently and are set."""
-        chance = self._schedules
+        """Save a schedule that is due about every two seconds, on clocks that drift and jump."""
+        rng = self._schedule_rng
         name = f"every{self._count}"
         schedule = Schedule(
             name,
             self.orchestration(name),
             ScheduleTiming(mean_seconds=2.0),
-            chance.choice(list(ConcurrencyPolicy)),
-            starting_deadline_seconds=chance.choice((1.0, 60.0)),
-            next_due_ms=int(peer.machine.wall() * 1000) + chance.randint(0, 2_000),
+            rng.choice(list(ConcurrencyPolicy)),
+            starting_deadline_seconds=rng.choice((1.0, 60.0)),
+            next_due_ms=int(peer.machine.wall() * 1000) + rng.randint(0, 2_000),
         )
-        self._write(peer, f"save the schedule {name}", lambda p: p.services.execute(SaveSchedule(schedule)))
+        self._write(peer, f"save the schedule {name}", lambda target: target.services.execute(SaveSchedule(schedule)))
 
     def orchestration(self, name: str) -> ResolvedOrchestration:
-        """Any small experiment."""
-        chance = self._chance
+        """Return a small random experiment."""
+        rng = self._rng
         nodes = self._cluster.checks.state.state.nodes
-        good = [name for name in sorted(nodes) if nodes[name].schedulable]
-        names = good if good and chance.random() < 0.9 else sorted(self._cluster.machines)
-        if chance.random() < 0.5:
-            names = sorted(chance.sample(names, chance.randint(1, len(names))))
-        rule = TargetRule(names=tuple(names)) if chance.random() < 0.7 else TargetRule()
-        mode = chance.choice(list(CoordinationMode))
-        most = chance.choice((None, None, 1, 2, 3))
-        if most is not None and mode is CoordinationMode.PARALLEL:
-            most = max(most, len(names))
-        steps = tuple(self._step(f"s{number}") for number in range(chance.choice((1, 1, 2, 3))))
-        if len(steps) > 1 and self._conditions.random() < 0.3:
-            steps = either(steps, self._conditions.choice(CONDITIONS))
-        grows = mode is CoordinationMode.PARALLEL and self._flows.random() < 0.3
-        rollout = ResolvedRollout((TargetRule(count=1), TargetRule(percent=100)), 0.5) if grows else None
+        schedulable = [name for name in sorted(nodes) if nodes[name].schedulable]
+        names = schedulable if schedulable and rng.random() < 0.9 else sorted(self._cluster.machines)
+        if rng.random() < 0.5:
+            names = sorted(rng.sample(names, rng.randint(1, len(names))))
+        rule = TargetRule(names=tuple(names)) if rng.random() < 0.7 else TargetRule()
+        mode = rng.choice(list(CoordinationMode))
+        max_nodes = rng.choice((None, None, 1, 2, 3))
+        if max_nodes is not None and mode is CoordinationMode.PARALLEL:
+            max_nodes = max(max_nodes, len(names))
+        steps = tuple(self._step(f"s{number}") for number in range(rng.choice((1, 1, 2, 3))))
+        if len(steps) > 1 and self._condition_rng.random() < 0.3:
+            steps = with_branches(steps, self._condition_rng.choice(CONDITIONS))
+        has_rollout = mode is CoordinationMode.PARALLEL and self._flow_rng.random() < 0.3
+        rollout = ResolvedRollout((TargetRule(count=1), TargetRule(percent=100)), 0.5) if has_rollout else None
         return ResolvedOrchestration(
             name,
             mode,
             rule,
             steps,
-            SafetyLimits(max_nodes=most),
+            SafetyLimits(max_nodes=max_nodes),
             DEADLINE,
-            chance.randrange(1_000),
-            steady_state=(PROBE,) if self._probes.random() < WATCHED else (),
-            iterations=1 if rollout else self._flows.choice((1, 1, 1, 2, 3)),
-            steps_in_parallel=self._flows.random() < 0.3,
+            rng.randrange(1_000),
+            steady_state=(PROBE,) if self._probe_rng.random() < STEADY_STATE_SHARE else (),
+            iterations=1 if rollout else self._flow_rng.choice((1, 1, 1, 2, 3)),
+            steps_in_parallel=self._flow_rng.random() < 0.3,
             rollout=rollout,
         )
 
     def _step(self, name: str) -> ResolvedStep:
-        chance = self._chance
-        faults = [ResolvedFault(BURN, {"part": chance.choice(("cpu", "disk"))})]
-        if chance.random() < 0.6:
-            faults.append(ResolvedFault("latency", {"proxy": [chance.choice(("api", "db"))], "latencyMs": 50.0}))
-        if self._strikes.random() < 0.25:
+        rng = self._rng
+        faults = [ResolvedFault(BURN, {"part": rng.choice(("cpu", "disk"))})]
+        if rng.random() < 0.6:
+            faults.append(ResolvedFault("latency", {"proxy": [rng.choice(("api", "db"))], "latencyMs": 50.0}))
+        if self._strike_rng.random() < 0.25:
             faults = [ResolvedFault(STRIKE, {}, True)]
         return ResolvedStep(
             name,
             "simulated",
-            tuple(chance.sample(faults, chance.randint(1, len(faults)))),
-            duration_seconds=chance.choice((0.2, 0.6, 1.5, 4.0, 8.0)),
-            delay_before_seconds=chance.choice((0.0, 0.0, 0.3)),
-            continue_on_failure=chance.random() < 0.5,
-            retries=chance.choice((0, 1, 2)),
-            backoff_seconds=self._flows.choice((None, None, 0.3)),
+            tuple(rng.sample(faults, rng.randint(1, len(faults)))),
+            duration_seconds=rng.choice((0.2, 0.6, 1.5, 4.0, 8.0)),
+            delay_before_seconds=rng.choice((0.0, 0.0, 0.3)),
+            continue_on_failure=rng.random() < 0.5,
+            retries=rng.choice((0, 1, 2)),
+            backoff_seconds=self._flow_rng.choice((None, None, 0.3)),
         )
 
     def _open_tasks(self) -> int:
@@ -246,71 +263,71 @@ class Workload:
         return [name for name in sorted(nodes) if nodes[name].drained]
 
     def _some_task(self, status: TaskStatus | None = None) -> str:
-        """One that has not ended, if there is one."""
+        """Choose an unfinished task if there is one, else a random task ID."""
         tasks = self._cluster.checks.state.state.tasks
-        fitting = [name for name in sorted(tasks) if status is None or tasks[name].status is status]
-        return self._chance.choice(fitting) if fitting else f"t{self._chance.randint(1, self._tasks + 1)}"
+        candidates = [name for name in sorted(tasks) if status is None or tasks[name].status is status]
+        return self._rng.choice(candidates) if candidates else f"t{self._rng.randint(1, self._tasks + 1)}"
 
     def _cancel(self, peer: PeerProcess) -> None:
         task = self._some_task()
-        self._write(peer, f"cancel {task}", lambda p: p.services.execute(CancelTask(task, "a user")))
+        self._write(peer, f"cancel {task}", lambda target: target.services.execute(CancelTask(task, "a user")))
 
     def _pause(self, peer: PeerProcess) -> None:
         task = self._some_task()
-        self._write(peer, f"pause {task}", lambda p: p.services.execute(PauseTask(task)))
+        self._write(peer, f"pause {task}", lambda target: target.services.execute(PauseTask(task)))
 
     def _resume_task(self, peer: PeerProcess) -> None:
         task = self._some_task(TaskStatus.PAUSED)
-        self._write(peer, f"resume {task}", lambda p: p.services.execute(ResumeTask(task)))
+        self._write(peer, f"resume {task}", lambda target: target.services.execute(ResumeTask(task)))
 
     def _drain(self, peer: PeerProcess) -> None:
-        name = self._chance.choice(sorted(self._cluster.machines))
-        self._write(peer, f"drain {name}", lambda p: p.services.execute(DrainNode(name, True)))
+        name = self._rng.choice(sorted(self._cluster.machines))
+        self._write(peer, f"drain {name}", lambda target: target.services.execute(DrainNode(name, True)))
 
     def _undrain(self, peer: PeerProcess) -> None:
-        name = self._chance.choice(self._drained())
-        self._write(peer, f"undrain {name}", lambda p: p.services.execute(DrainNode(name, False)))
+        name = self._rng.choice(self._drained())
+        self._write(peer, f"undrain {name}", lambda target: target.services.execute(DrainNode(name, False)))
 
     def _halt(self, peer: PeerProcess) -> None:
         halt = f"h{self._count}"
 
-        def done(answer: Any) -> None:
+        def on_response(answer: Any) -> None:
             self._world.note("user", f"halt {halt}: told {','.join(answer.told)}, logged {answer.logged}")
 
-        self._cluster.checks.halts.obeyed(peer)
-        self._ask(peer, f"halt {halt}", lambda p: p.services.halt("a user", halt), done)
+        self._cluster.checks.halts.expect_prompt_revert(peer)
+        self._request(peer, f"halt {halt}", lambda target: target.services.halt("a user", halt), on_response)
 
     def _resume(self, peer: PeerProcess) -> None:
-        def done(lifted: Any) -> None:
+        def on_response(lifted: Any) -> None:
             self._world.note("user", f"resume: lifted {list(lifted)}")
 
-        self._ask(peer, "resume", lambda p: p.services.resume(None), done)
+        self._request(peer, "resume", lambda target: target.services.resume(None), on_response)
 
-    def _burden_log(self, peer: PeerProcess) -> None:
-        """An entry of 10 bytes to 300 kB that `apply` refuses."""
-        size = self._chance.choice((10, 10, 1_000, 30_000, 300_000))
+    def _grow_log(self, peer: PeerProcess) -> None:
+        """Propose an entry of 10 bytes to 300 kB that the state machine refuses."""
+        size = self._rng.choice((10, 10, 1_000, 30_000, 300_000))
         request = f"burden-{self._count}"
         command = encode(SubmitTask(request, {"no orchestration": "x" * size}))
-        self._write(peer, f"burden of {size} bytes", lambda p: p.replica.propose(request, command))
+        self._write(peer, f"burden of {size} bytes", lambda target: target.replica.propose(request, command))
 
     def _read_strongly(self, peer: PeerProcess) -> None:
-        asked = self._history.asked()
-        self._ask(
+        index_at_request = self._history.begin_request()
+        self._request(
             peer,
             "strong read",
-            lambda p: p.services.read_barrier(),
-            lambda index: self._history.read_strongly(asked, index),
+            lambda target: target.services.read_barrier(),
+            lambda index: self._history.read_strongly(index_at_request, index),
         )
 
     def _read(self, peer: PeerProcess) -> None:
-        """As the API does for `?atLeast=`: the peer waits for the index, or says that it does not have it."""
-        session = self._chance.choice(self._sessions)
-        if peer.services.applied_index >= session.seen:
+        """Read as the API does for `?atLeast=`: only a peer that has applied the index responds."""
+        session = self._rng.choice(self._sessions)
+        if peer.services.applied_index >= session.highest_index:
             self._history.read(session, peer.services.applied_index)
 
 
 def remove(cluster: Cluster, peer: PeerProcess, name: str) -> Coroutine[Any, Any, None]:
-    """Ask a peer to have a node removed; what comes of it is noted."""
+    """Ask a peer to remove a node, and note the outcome in the trace."""
 
     async def call() -> None:
         cluster.removed.add(name)
@@ -328,9 +345,9 @@ def remove(cluster: Cluster, peer: PeerProcess, name: str) -> Coroutine[Any, Any
 
 
 def promote(cluster: Cluster, peer: PeerProcess, name: str) -> Coroutine[Any, Any, None]:
-    """Ask a peer to let an observer vote; what comes of it is noted."""
+    """Ask a peer to promote an observer, and note the outcome in the trace."""
     machine = cluster.machines[name]
-    lives = machine.lives
+    installations = machine.installations
 
     async def call() -> None:
         try:
@@ -338,7 +355,7 @@ def promote(cluster: Cluster, peer: PeerProcess, name: str) -> Coroutine[Any, An
         except RaftchaosError as error:
             cluster.world.note("user", f"promote {name}: {error}")
         else:
-            if machine.lives == lives:  # the one that was promoted, not one that took its place meanwhile
+            if machine.installations == installations:  # The machine may have been reinstalled meanwhile.
                 machine.observer = False
             cluster.world.note("user", f"promote {name}: done")
 

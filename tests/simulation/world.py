@@ -1,7 +1,7 @@
-"""The one true time of a simulation: a queue of events, chance by name, and what everybody may note down.
+"""The core of the discrete-event simulation: global time, the event queue, random streams and the trace.
 
-Nothing here knows peers. A violation does not raise where it is found (that would run through the code under test); it
-is noted, and the world stops before the next event.
+This module knows nothing of peers. A violation is recorded rather than raised, since an exception would pass through
+the code under test. The simulation then stops before the next event.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ import zlib
 from collections.abc import Callable
 from typing import Any
 
-BUSY_EVENTS = 100_000
-BUSY_SECONDS = 1.0
-"""So many events in less than this: somebody turns in circles. Five peers under load make 3 000 a second."""
+LIVELOCK_EVENTS = 100_000
+LIVELOCK_SECONDS = 1.0
+"""`LIVELOCK_EVENTS` within this time mean a livelock. Five peers under load cause 3,000 a second."""
 
 
 class World:
-    """One simulation. Times are seconds since it began."""
+    """A simulation. Times are seconds since it began."""
 
     def __init__(self, seed: int | str) -> None:
         self.seed = seed
@@ -27,27 +27,27 @@ class World:
         self.trace: list[str] = []
         self.violations: list[str] = []
         self.digest = 0
-        """Of every event and every byte that was delivered: equal digests are equal simulations."""
+        """A checksum of all events and delivered bytes. Equal digests mean equal simulations."""
         self.events = 0
         self._queue: list[tuple[float, int, Callable[..., Any], tuple[Any, ...]]] = []
         self._counter = 0
-        self._looked_at = 0.0
+        self._livelock_checked_at = 0.0
 
-    def chance(self, name: str) -> random.Random:
-        """A source of chance of its own, so that one part's draws do not shift another's."""
+    def rng(self, name: str) -> random.Random:
+        """Return an independent random stream, so that one component's draws do not shift another's."""
         return random.Random(f"{self.seed}/{name}")
 
     def at(self, delay: float, action: Callable[..., Any], *arguments: Any) -> None:
-        """Do this in so many true seconds."""
+        """Schedule an action after `delay` simulated seconds."""
         self.at_instant(self.now + max(delay, 0.0), action, *arguments)
 
     def at_instant(self, instant: float, action: Callable[..., Any], *arguments: Any) -> None:
-        """Do this then, which is not over."""
+        """Schedule an action at an instant that is not in the past."""
         self._counter += 1
         heapq.heappush(self._queue, (instant, self._counter, action, arguments))
 
     def run(self, until: float, condition: Callable[[], bool] | None = None) -> bool:
-        """Let time pass until then, until the condition holds or until something is violated. True if it holds."""
+        """Run up to `until`, the condition or a violation, and return whether the condition holds."""
         queue = self._queue
         pack = struct.Struct("<d").pack
         while not self.violations:
@@ -58,28 +58,28 @@ class World:
                 return condition is not None and condition()
             self.now, _, action, arguments = heapq.heappop(queue)
             self.events += 1
-            if self.events % BUSY_EVENTS == 0:
-                self._look_for_a_livelock()
+            if self.events % LIVELOCK_EVENTS == 0:
+                self._check_for_livelock()
             self.digest = zlib.crc32(pack(self.now), self.digest)
             action(*arguments)
         return False
 
-    def _look_for_a_livelock(self) -> None:
-        if self.now - self._looked_at < BUSY_SECONDS:
-            self.violated("LIVELOCK", f"{BUSY_EVENTS} events in {self.now - self._looked_at:.4f} s")
-        self._looked_at = self.now
+    def _check_for_livelock(self) -> None:
+        if self.now - self._livelock_checked_at < LIVELOCK_SECONDS:
+            self.violated("LIVELOCK", f"{LIVELOCK_EVENTS} events in {self.now - self._livelock_checked_at:.4f} s")
+        self._livelock_checked_at = self.now
 
-    def stir(self, data: bytes | memoryview) -> None:
-        """Let the digest depend on these bytes."""
+    def update_digest(self, data: bytes | memoryview) -> None:
+        """Add these bytes to the digest."""
         self.digest = zlib.crc32(data, self.digest)
 
-    def note(self, who: str, text: str) -> None:
-        """A line of the trace."""
-        line = f"{self.now:8.3f}  {who:<4} {text}"
+    def note(self, source: str, text: str) -> None:
+        """Append a line to the trace."""
+        line = f"{self.now:8.3f}  {source:<4} {text}"
         self.trace.append(line)
-        self.stir(line.encode())
+        self.update_digest(line.encode())
 
     def violated(self, rule: str, text: str) -> None:
-        """Something happened that must not."""
+        """Record the violation of an invariant."""
         self.note("!!!", f"{rule}: {text}")
         self.violations.append(f"{rule} at {self.now:.3f}: {text}")

@@ -1,4 +1,4 @@
-"""What must hold at every instant of every simulation. Apart from whatever drives the simulation."""
+"""The invariants that hold at every instant of a simulation, regardless of what drives it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Checks:
-    """Passes on what happens to those who know what it must look like."""
+    """A dispatcher that passes the simulation's events to the individual checks."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.log = LogCheck(cluster)
@@ -31,33 +31,33 @@ class Checks:
         self.verdicts = VerdictCheck(cluster)
 
     def peer_started(self, peer: PeerProcess) -> None:
-        """It has read its files."""
+        """Handle a peer that has read its files."""
         self.log.peer_started(peer)
 
     def peer_ended(self, peer: PeerProcess) -> None:
-        """It is dead; its files are what they are now."""
+        """Handle a peer whose main process has ended."""
 
-    def turned(self, peer: PeerProcess) -> None:
-        """Its loop has made a turn."""
-        self.log.turned(peer)
+    def after_turn(self, peer: PeerProcess) -> None:
+        """Handle a completed iteration of a peer's event loop."""
+        self.log.after_turn(peer)
 
     def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
-        """It has applied a command."""
+        """Handle a command that a peer has applied."""
         self.state.applied(peer, entry, result)
         self.halts.applied(peer, entry)
 
     def injected(self, machine: Machine, effect: Effect) -> None:
-        """A fault is on."""
+        """Handle an injected fault."""
         self.faults.injected(machine, effect)
         self.halts.injected(machine, effect)
-        self.look()
+        self.check_now()
 
     def reverted(self, machine: Machine, key: str) -> None:
-        """A fault is off."""
-        self.look()
+        """Handle a reverted fault."""
+        self.check_now()
 
-    def look(self) -> None:
-        """At what is on now."""
-        self.faults.look()
-        self.halts.look()
-        self.verdicts.look()
+    def check_now(self) -> None:
+        """Check the faults that are active now, and the tasks that have ended."""
+        self.faults.check_now()
+        self.halts.check_now()
+        self.verdicts.check_now()

@@ -1,5 +1,6 @@
-"""What is on, against leases (G1), grants (G3), sequential tasks (G5) and limits (G7). Looks at the machines' effects,
-never at what the product believes.
+"""Check active faults against leases (G1), grants (G3), sequential tasks (G5) and limits (G7).
+
+The checks use the machines' actual effects rather than the product's own records.
 """
 
 from __future__ import annotations
@@ -20,94 +21,101 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 STARTED = (RunStatus.GRANTED, RunStatus.ACTIVE)
-SLACK = 0.1  # of the simulation itself: the distance of two looks, and a message on its way
+SLACK_SECONDS = 0.1  # Seconds of tolerance for the interval between two checks and for a message in flight.
 
 
-def overdue(machine: Machine, since: float) -> bool:
-    """Whether everything that had to be reverted at this instant of the machine's clock must be off by now."""
-    if not machine.able or machine.undo_fails:
+def is_overdue(machine: Machine, since: float) -> bool:
+    """Return whether a revert that became due at `since`, on the machine's clock, must be complete."""
+    if not machine.can_revert or machine.undo_fails:
         return False
-    return machine.boot() > max(since, machine.able_since) + limits.REVERT_BUDGET + SLACK
+    return machine.boot() > max(since, machine.can_revert_since) + limits.REVERT_BUDGET + SLACK_SECONDS
 
 
 class FaultCheck:
-    """Knows every fault that ever was on."""
+    """The checker of faults, which remembers every injection."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
-        self._keys: dict[str, str] = {}
-        self._struck: dict[tuple[str, int, int, str], str] = {}
+        self._machine_by_key: dict[str, str] = {}
+        self._one_shot_keys: dict[tuple[str, int, int, str], str] = {}
         self.injections = 0
-        self.most_at_once = 0
+        self.max_affected_nodes = 0
 
     def injected(self, machine: Machine, effect: Effect) -> None:
-        """G3: each fault of each run once, ever, anywhere."""
+        """Check G3: each fault of a run is injected at most once in the whole cluster."""
         self.injections += 1
-        before = self._keys.get(effect.key)
-        if before is not None:
-            self._world.violated("G3", f"{effect.key} was injected on {before}, and again on {machine.name}")
-        self._keys[effect.key] = machine.name
+        earlier_machine = self._machine_by_key.get(effect.key)
+        if earlier_machine is not None:
+            self._world.violated("G3", f"{effect.key} was injected on {earlier_machine}, and again on {machine.name}")
+        self._machine_by_key[effect.key] = machine.name
         for other in machine.active():
             if other.target == effect.target and other.run != effect.run and not machine.undo_fails:
                 self._world.violated("G7", f"{effect.run} was injected on {effect.target}, which {other.run} is on")
 
-    def struck(self, machine: Machine, key: str) -> None:
-        """G3: what cannot be reverted is done once, also when its node was lost and others could take over."""
+    def one_shot_applied(self, machine: Machine, key: str) -> None:
+        """Check G3: a one-shot fault happens at most once, even if its node was lost and another took over."""
         self.injections += 1
         run = RunId.parse(key.partition("#")[0])
         task = self._cluster.checks.state.state.tasks.get(run.task)
-        place = (run.task, run.iteration, run.step, slot_of(task, run) if task is not None else str(run))
-        before = self._struck.setdefault(place, key)
-        if before != key or key in self._keys:
-            self._world.violated("G3", f"{key} was done on {machine.name} although {before} may have happened")
-        self._keys[key] = machine.name
+        slot = (run.task, run.iteration, run.step, slot_of(task, run) if task is not None else str(run))
+        first_key = self._one_shot_keys.setdefault(slot, key)
+        if first_key != key or key in self._machine_by_key:
+            self._world.violated("G3", f"{key} was done on {machine.name} although {first_key} may have happened")
+        self._machine_by_key[key] = machine.name
 
-    def look(self) -> None:
-        """Everything that is on now."""
-        on = {machine: machine.active() for machine in self._cluster.machines.values()}
-        for machine, effects in on.items():
+    def check_now(self) -> None:
+        """Check all faults that are active now."""
+        active = {machine: machine.active() for machine in self._cluster.machines.values()}
+        for machine, effects in active.items():
             for effect in effects:
-                self._leased(machine, effect)
-        counted = {machine: effects for machine, effects in on.items() if effects and self._counts(machine, effects)}
-        self.most_at_once = max(self.most_at_once, len(counted))
-        self._within_limits(counted)
-        self._one_at_a_time(counted)
+                self._check_lease(machine, effect)
+        counted = {
+            machine: effects
+            for machine, effects in active.items()
+            if effects and self._counts_for_limits(machine, effects)
+        }
+        self.max_affected_nodes = max(self.max_affected_nodes, len(counted))
+        self._check_limits(counted)
+        self._check_sequential(counted)
 
-    def _leased(self, machine: Machine, effect: Effect) -> None:
+    def _check_lease(self, machine: Machine, effect: Effect) -> None:
         end = effect.leases.get(effect.epoch, 0.0)
         if effect.kind == "proxy":
-            late = machine.boot() > end + SLACK
+            late = machine.boot() > end + SLACK_SECONDS
         else:
-            late = overdue(machine, end)
+            late = is_overdue(machine, end)
         if late:
             self._world.violated("G1", f"{effect.key} is on {machine.boot() - end:.2f} s after the end of its lease")
 
     @staticmethod
-    def _counts(machine: Machine, effects: list[Effect]) -> bool:
-        """Not the exceptions of G1: a machine on which nobody could revert what is on."""
+    def _counts_for_limits(machine: Machine, effects: list[Effect]) -> bool:
+        """Return false for the exception to G1: a machine on which no process could revert in time."""
         now = machine.boot()
         return any(now <= effect.leases.get(effect.epoch, 0.0) + limits.REVERT_BUDGET for effect in effects)
 
-    def _within_limits(self, on: dict[Machine, list[Effect]]) -> None:
-        """A limit binds while its task runs and has started something: what it is only taking back, it may have to
-        revert beside others, if it was paused when they were granted."""
+    def _check_limits(self, active: dict[Machine, list[Effect]]) -> None:
+        """Check each task's limit on the number of affected nodes.
+
+        A limit applies while its task is running and has started a run. A task that is only reverting may overlap with
+        others that were granted while it was paused.
+        """
         state = self._cluster.checks.state.state
         for name, task in state.tasks.items():
-            if len(on) <= task.max_nodes or task.status is not TaskStatus.RUNNING:
+            if len(active) <= task.max_nodes or task.status is not TaskStatus.RUNNING:
                 continue
             started = {run.node for run in state.runs.values() if run.id.task == name and run.status in STARTED}
-            if started & {machine.name for machine in on}:
-                names = sorted(machine.name for machine in on)
+            if started & {machine.name for machine in active}:
+                names = sorted(machine.name for machine in active)
                 self._world.violated("G7", f"faults are on {names}, the task {name} allows {task.max_nodes} nodes")
 
-    def _one_at_a_time(self, on: dict[Machine, list[Effect]]) -> None:
+    def _check_sequential(self, active: dict[Machine, list[Effect]]) -> None:
         nodes: dict[str, set[str]] = {}
-        for machine, effects in on.items():
+        for machine, effects in active.items():
             for effect in effects:
                 nodes.setdefault(RunId.parse(effect.run).task, set()).add(machine.name)
         for peer in self._cluster.peers():
-            for run in self._held(peer):
+            for run in self._active_runs(peer):
                 nodes.setdefault(run.task, set()).add(peer.name)
         modes = self._cluster.checks.state.modes
         for task, names in nodes.items():
@@ -115,12 +123,12 @@ class FaultCheck:
                 self._world.violated("G5", f"the sequential task {task} is on {sorted(names)}")
 
     @staticmethod
-    def _held(peer: PeerProcess) -> Iterator[RunId]:
-        """Runs that a peer with a lease believes to be on."""
-        if peer.keeper.has_lease():
+    def _active_runs(peer: PeerProcess) -> Iterator[RunId]:
+        """Yield the runs that a peer with a lease considers active."""
+        if peer.lease_renewer.has_lease():
             for run, local in peer.agent._runs.items():
                 if (
                     local.phase in (LocalRunPhase.STARTING, LocalRunPhase.ACTIVE)
-                    and local.lease_epoch == peer.keeper.lease.epoch
+                    and local.lease_epoch == peer.lease_renewer.lease.epoch
                 ):
                     yield run

@@ -1,4 +1,7 @@
-"""G6: a halt is instant where it is known, total once it is committed, and nothing starts until it is lifted."""
+"""Check G6: a halt acts at once on a peer that knows of it, and on all peers once it is committed.
+
+No fault may start until the halt is lifted.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from raftchaos import limits
 from raftchaos.core.ports.components import CommittedEntry
-from tests.simulation.checks.fault_check import SLACK, overdue
+from tests.simulation.checks.fault_check import SLACK_SECONDS, is_overdue
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
@@ -14,57 +17,66 @@ if TYPE_CHECKING:
     from tests.simulation.machine import Machine
     from tests.simulation.peer import PeerProcess
 
-AT_ONCE = 1.0
+MAX_REACTION_SECONDS = 1.0
 
 
 class HaltCheck:
-    """Knows since when the cluster is halted."""
+    """The checker of halts, which tracks since when the cluster has been halted."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
-        self._since: float | None = None
-        self._newest = 0
+        self._halted_since: float | None = None
+        self._newest_index = 0
 
     def applied(self, peer: PeerProcess, entry: CommittedEntry) -> None:
-        """Whether it halts the cluster or lifts its last halt."""
-        if entry.index <= self._newest:
+        """Record whether the entry halts the cluster or lifts its last halt."""
+        if entry.index <= self._newest_index:
             return
-        self._newest = entry.index
+        self._newest_index = entry.index
         halted = peer.state.state.halted
-        if halted and self._since is None:
-            self._since = self._world.now
+        if halted and self._halted_since is None:
+            self._halted_since = self._world.now
         elif not halted:
-            self._since = None
+            self._halted_since = None
 
     def injected(self, machine: Machine, effect: Effect) -> None:
-        """Nothing begins once every lease of the time before has ended."""
-        if self._since is not None and self._world.now > self._since + limits.LEASE_SECONDS / 0.99 + SLACK:
-            since = self._world.now - self._since
+        """Check that no fault starts after all leases from before the halt have expired."""
+        if (
+            self._halted_since is not None
+            and self._world.now > self._halted_since + limits.LEASE_SECONDS / 0.99 + SLACK_SECONDS
+        ):
+            since = self._world.now - self._halted_since
             self._world.violated("G6", f"{effect.key} was injected on {machine.name} {since:.2f} s after a halt")
 
-    def look(self) -> None:
-        """Nothing is on when every lease of the time before has ended and was reverted."""
+    def check_now(self) -> None:
+        """Check that no fault is active after those leases have expired and the revert budget has passed."""
         if (
-            self._since is None
-            or self._world.now <= self._since + (limits.LEASE_SECONDS + limits.REVERT_BUDGET) / 0.99 + SLACK
+            self._halted_since is None
+            or self._world.now
+            <= self._halted_since + (limits.LEASE_SECONDS + limits.REVERT_BUDGET) / 0.99 + SLACK_SECONDS
         ):
             return
         for machine in self._cluster.machines.values():
             for effect in machine.active():
-                if effect.kind == "proxy" or overdue(machine, machine.boot() - limits.REVERT_BUDGET - 2 * SLACK):
+                if effect.kind == "proxy" or is_overdue(
+                    machine, machine.boot() - limits.REVERT_BUDGET - 2 * SLACK_SECONDS
+                ):
                     self._world.violated(
-                        "G6", f"{effect.key} is on {machine.name} {self._world.now - self._since:.2f} s after a halt"
+                        "G6",
+                        f"{effect.key} is on {machine.name} {self._world.now - self._halted_since:.2f} s after a halt",
                     )
 
-    def obeyed(self, peer: PeerProcess) -> None:
-        """This peer was asked to halt just now."""
-        self._world.at(AT_ONCE, self._look_at, peer, peer.loop.thawed_at)
+    def expect_prompt_revert(self, peer: PeerProcess) -> None:
+        """Schedule a check that this peer, which was just asked to halt, begins to revert."""
+        self._world.at(MAX_REACTION_SECONDS, self._check_reverting, peer, peer.loop.thawed_at)
 
-    def _look_at(self, peer: PeerProcess, thawed_at: float) -> None:
+    def _check_reverting(self, peer: PeerProcess, thawed_at: float) -> None:
         if peer.dead or peer.loop.frozen or peer.loop.thawed_at != thawed_at or not peer.halts.halted:
             return
-        on = [effect.key for effect in peer.machine.active() if effect.life == peer.incarnation]
-        waiting = sorted(set(on) - peer.machine.reverting)
+        active_keys = [effect.key for effect in peer.machine.active() if effect.life == peer.incarnation]
+        waiting = sorted(set(active_keys) - peer.machine.reverting)
         if waiting:
-            self._world.violated("G6", f"{peer.name} has not begun to revert {waiting} {AT_ONCE} s after a halt")
+            self._world.violated(
+                "G6", f"{peer.name} has not begun to revert {waiting} {MAX_REACTION_SECONDS} s after a halt"
+            )

@@ -1,8 +1,10 @@
-"""What clients saw: writes and strong reads are linearizable, other reads never go back, and an answered submit ends.
+"""Check the history that clients observed.
 
-The replicated state is one register whose versions are numbered by the log. So a history is linearizable if each answer
-carries a version that is not older than any version that was answered before the question was asked, and if a write
-carries a newer one.
+Writes and strong reads are linearizable, other reads are monotonic, and every accepted task ends.
+
+The replicated state is one register whose versions are the log indices. A history is therefore linearizable if no
+response carries a version older than one that was returned before its request was sent, and if a write carries a newer
+one.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ if TYPE_CHECKING:
 
 @dataclass
 class Session:
-    """One client: what it has seen so far."""
+    """A client and the highest log index that it has observed."""
 
     name: str
-    seen: int = 0
+    highest_index: int = 0
 
 
 @dataclass
@@ -32,42 +34,45 @@ class HistoryCheck:
     cluster: Cluster
     newest_answered: int = 0
     accepted: dict[str, float] = field(default_factory=dict)
-    """Tasks whose submit was answered, and when."""
+    """The time at which each task's submission was acknowledged."""
     answers: int = 0
 
-    def asked(self) -> int:
-        """To be called when a question is asked; the answer is held against it."""
+    def begin_request(self) -> int:
+        """Return the highest index returned so far. Call this when a request is sent."""
         return self.newest_answered
 
-    def written(self, asked: int, index: int, what: str) -> None:
-        """A write was answered."""
-        if index <= asked:
-            self._violated(f"{what} was answered with entry {index}, but {asked} was answered before it was asked")
+    def written(self, index_at_request: int, index: int, description: str) -> None:
+        """Check the response to a write."""
+        if index <= index_at_request:
+            self._violated(
+                f"{description} was answered with entry {index}, "
+                f"but {index_at_request} was answered before it was asked"
+            )
         self._answered(index)
 
-    def read_strongly(self, asked: int, index: int) -> None:
-        """A strong read was answered."""
-        if index < asked:
-            self._violated(f"a strong read saw entry {index}, but {asked} was answered before it was asked")
+    def read_strongly(self, index_at_request: int, index: int) -> None:
+        """Check the response to a strong read."""
+        if index < index_at_request:
+            self._violated(f"a strong read saw entry {index}, but {index_at_request} was answered before it was asked")
         self._answered(index)
 
     def read(self, session: Session, index: int) -> None:
-        """A read was answered that asked for at least what its client had seen."""
-        if index < session.seen:
-            self._violated(f"{session.name} has seen entry {session.seen} and then read {index}")
-        session.seen = max(session.seen, index)
+        """Check the response to a read that asked for at least the index that its client had observed."""
+        if index < session.highest_index:
+            self._violated(f"{session.name} has seen entry {session.highest_index} and then read {index}")
+        session.highest_index = max(session.highest_index, index)
 
     def submitted(self, task: str) -> None:
-        """The submit of a task was answered: it must end, as long as a majority comes back."""
+        """Record an accepted task, which must end provided that a majority comes back."""
         self.accepted.setdefault(task, self.cluster.world.now)
 
     def unfinished(self, peer: PeerProcess) -> list[str]:
-        """Accepted tasks that have not ended, as this peer knows."""
+        """Return the accepted tasks that have not ended in this peer's state."""
         state = peer.state.state
         return [task for task in self.accepted if task not in state.finished_tasks]
 
     def endings(self, peer: PeerProcess) -> dict[str, str]:
-        """How the accepted tasks have ended."""
+        """Return the final status of each accepted task that has ended."""
         finished = peer.state.state.finished_tasks
         return {task: str(decode_summary(finished[task]).status) for task in self.accepted if task in finished}
 

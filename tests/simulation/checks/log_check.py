@@ -78,7 +78,7 @@ class LogCheck:
         self._checked_status.pop(peer.name, None)
         self._checked_commit_index[peer.name] = new.commit_index
 
-    def turned(self, peer: PeerProcess) -> None:
+    def after_turn(self, peer: PeerProcess) -> None:
         """Check what the peer has done in its last turn of the event loop."""
         state = peer.replica.node.state
         vote = state.term, state.journal.voted_for
@@ -103,7 +103,9 @@ class LogCheck:
         for peer in self._cluster.peers():
             candidate = peer.replica.node.state
             is_candidate = peer.name == state.journal.voted_for and candidate.term == state.term
-            if is_candidate and not any(state.name in each.voters for each in candidate.journal.configurations):
+            if is_candidate and not any(
+                state.name in configuration.voters for configuration in candidate.journal.configurations
+            ):
                 self._world.violated("LOG", f"{state.name} observes, and {peer.name} asked for its vote")
 
     def _check_new_leader(self, state: RaftState) -> None:

@@ -1,5 +1,7 @@
-"""What every applied command must leave behind: sound states (G5 and G7 in the registry), equal on all peers (G8), and
-no run granted twice (G3), no schedule fired twice for one moment.
+"""Check the replicated state after every applied command.
+
+The state is valid (G5 and G7 in the registry) and equal on all peers (G8). No run is granted twice (G3), and no
+schedule fires twice for the same instant.
 """
 
 from __future__ import annotations
@@ -20,11 +22,11 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
-UNTOLD = ("orchestration", "directory", "term", "evaluation")
+UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation")
 
 
 class StateCheck:
-    """Compares peers at equal indices."""
+    """The checker that compares the peers' states at equal log indices."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._world = cluster.world
@@ -34,28 +36,28 @@ class StateCheck:
         self._fired: set[tuple[str, int]] = set()
         self.newest = 0
         self.state = ClusterState()
-        """The newest that any peer has."""
+        """The newest state that any peer has."""
         self.modes: dict[str, CoordinationMode] = {}
-        """Of every task that was ever accepted."""
+        """The coordination mode of every task that was ever accepted."""
         self.kinds: dict[str, int] = {}
-        """How many commands of each kind were accepted."""
+        """The number of accepted commands of each kind."""
 
     def applied(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
-        """One command on one peer."""
+        """Check one command that one peer has applied."""
         first = self._results.setdefault(entry.index, (entry.command, result))
         if first[0] != entry.command or first[1] != result:
             self._world.violated(
                 "G8", f"{peer.name} answers entry {entry.index} by {result}, another one by {first[1]}"
             )
         if entry.index % HASH_EVERY == 0:
-            found = peer.state.state_hash()
-            if self._hashes.setdefault(entry.index, found) != found:
+            state_hash = peer.state.state_hash()
+            if self._hashes.setdefault(entry.index, state_hash) != state_hash:
                 self._world.violated("G8", f"{peer.name} has another state after entry {entry.index}")
         if entry.index > self.newest:
             self.newest = entry.index
-            self._first_time(peer, entry, result)
+            self._check_new_entry(peer, entry, result)
 
-    def _first_time(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
+    def _check_new_entry(self, peer: PeerProcess, entry: CommittedEntry, result: dict[str, Any]) -> None:
         self.state = peer.state.state
         for problem in check(peer.state.state):
             self._world.violated("STATE", f"after entry {entry.index}: {problem}")
@@ -63,7 +65,7 @@ class StateCheck:
             self._world.violated("DEFECT", defect)
         try:
             command = c.decode(entry.command)
-        except RaftchaosError as error:  # what is no command is one of the things that are tried
+        except RaftchaosError as error:  # The workload also proposes invalid commands.
             self._world.note("log", f"{entry.index}: {error}"[:120])
             return
         if result.get("ok"):
@@ -71,15 +73,16 @@ class StateCheck:
         if isinstance(command, c.SubmitTask) and command.id in self.state.tasks:
             self.modes[command.id] = self.state.tasks[command.id].orchestration.mode
         if isinstance(command, c.StartRun) and result.get("granted") and not result.get("repeated"):
-            before = self._granted.setdefault(command.run, entry.index)
-            if before != entry.index:
-                self._world.violated("G3", f"{command.run} was granted at {before} and {entry.index}")
-        self._look_at_schedules(command, result)
-        self._world.note("log", f"{entry.index}: {_told(command, result)}")
+            first_index = self._granted.setdefault(command.run, entry.index)
+            if first_index != entry.index:
+                self._world.violated("G3", f"{command.run} was granted at {first_index} and {entry.index}")
+        self._check_schedules(command, result)
+        self._world.note("log", f"{entry.index}: {_format_command(command, result)}")
 
-    def _look_at_schedules(self, command: c.Command, result: dict[str, Any]) -> None:
-        if isinstance(command, c.SaveSchedule):  # again, by a user who got no answer: its task has the same id
-            self._fired = {one for one in self._fired if one[0] != command.schedule.name}
+    def _check_schedules(self, command: c.Command, result: dict[str, Any]) -> None:
+        # A user who got no response may save the schedule again. Its task then has the same ID.
+        if isinstance(command, c.SaveSchedule):
+            self._fired = {firing_key for firing_key in self._fired if firing_key[0] != command.schedule.name}
         fresh = result.get("ok") and not result.get("repeated")
         if isinstance(command, c.FireSchedule) and fresh and "waiting" not in result:
             if (command.name, command.at_ms) in self._fired:
@@ -91,8 +94,8 @@ class StateCheck:
                 self._world.violated("SCHEDULE", f"{schedule.name} has several unfinished tasks: {live}")
 
 
-def _told(command: c.Command, result: dict[str, Any]) -> str:
-    names = [name for name in command.__struct_fields__ if name not in UNTOLD]
+def _format_command(command: c.Command, result: dict[str, Any]) -> str:
+    names = [name for name in command.__struct_fields__ if name not in UNTRACED_FIELDS]
     fields = {name: getattr(command, name) for name in names}
     if isinstance(command, c.RegisterNode):
         fields = {"node": command.name, "incarnation": command.incarnation}
@@ -102,6 +105,6 @@ def _told(command: c.Command, result: dict[str, Any]) -> str:
         fields["reason"] = describe_explanation(fields.pop("explanation"))
     if isinstance(command, c.RecordStepEvaluation):
         fields["inconclusiveReason"] = describe(command.inconclusive_reason)
-    shown = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
+    arguments = " ".join(f"{name}={value}" for name, value in fields.items() if value not in ("", [], {}))
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {result.get('error')}"
-    return f"{command.kind} {shown[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"
+    return f"{command.kind} {arguments[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"
