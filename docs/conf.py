@@ -1,4 +1,4 @@
-"""How `make docs` makes a site of these pages. It loads nothing from other hosts, and any warning is an error."""
+"""The Sphinx configuration for `make docs`. The site loads nothing from other hosts, and warnings are errors."""
 
 import re
 
@@ -13,12 +13,14 @@ html_title = "raftchaos"
 html_show_copyright = False
 html_show_sphinx = False
 html_copy_source = False
-myst_heading_anchors = 3  # links such as faults.md#latency, as on any web site for repositories
-lexers["mermaid"] = TextLexer()  # diagrams are shown as their text: drawing them takes a script of another host
+# This enables links such as faults.md#latency, which also work on Git hosting sites.
+myst_heading_anchors = 3
+# Diagrams are shown as text, because rendering them needs a script from another host.
+lexers["mermaid"] = TextLexer()
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
-    """The lists of `index.md` are also the navigation, so that no page is listed twice."""
+    """Build the navigation from the lists in `index.md`, so that the pages are listed only once."""
     if page == "index":
         for title, links in re.findall(r"^## (.*)\n\n((?:- .*\n)+)", source[0], re.MULTILINE):
             pages = "\n".join(re.findall(r"\]\((.*)\.md\)", links))
@@ -28,5 +30,5 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
 
 
 def setup(app: Sphinx) -> None:
-    """Called by Sphinx."""
+    """Register the navigation hook with Sphinx."""
     app.connect("source-read", add_navigation)

@@ -1,6 +1,6 @@
-"""Packs a folder as a container image, which `docker load`, `podman load` and `ctr images import` take.
+"""Pack a folder as a container image for `docker load`, `podman load` or `ctr images import`.
 
-python -m deploy.image.pack FOLDER NAME:TAG FILE
+Usage: python -m deploy.image.pack FOLDER NAME:TAG FILE
 """
 
 from __future__ import annotations
@@ -23,30 +23,34 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def settings() -> Json:
-    """How a container of our image starts, as the last part of the Dockerfile says it."""
-    said = dict(re.findall(r"^([A-Z]+) (.*)", DOCKERFILE.read_text().rpartition("\nFROM ")[2], re.MULTILINE))
-    return {"Env": [said["ENV"]], "User": said["USER"], "Entrypoint": json.loads(said["ENTRYPOINT"])}
+    """Return the image's runtime configuration, read from the last stage of the Dockerfile."""
+    instructions = dict(re.findall(r"^([A-Z]+) (.*)", DOCKERFILE.read_text().rpartition("\nFROM ")[2], re.MULTILINE))
+    return {
+        "Env": [instructions["ENV"]],
+        "User": instructions["USER"],
+        "Entrypoint": json.loads(instructions["ENTRYPOINT"]),
+    }
 
 
 def pack(folder: Path, name: str, file: Path, config: Json) -> None:
-    """Write the image `name` with the files of a folder and these settings."""
-    plain = io.BytesIO()
-    with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as files:
-        files.add(folder, arcname=".", filter=_timeless)
-    layer = gzip.compress(plain.getvalue(), 6, mtime=0)
-    digest = hashlib.sha256(plain.getvalue()).hexdigest()
+    """Write the image `name` to `file`, with the folder as its only layer."""
+    layer_tar = io.BytesIO()
+    with tarfile.open(fileobj=layer_tar, mode="w", format=tarfile.GNU_FORMAT) as files:
+        files.add(folder, arcname=".", filter=_normalize)
+    layer = gzip.compress(layer_tar.getvalue(), 6, mtime=0)
+    digest = hashlib.sha256(layer_tar.getvalue()).hexdigest()
     image = {
         "architecture": _ARCHITECTURES[platform.machine()],
         "os": "linux",
         "config": config,
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
     }
-    described = json.dumps(image).encode()
-    about = f"{hashlib.sha256(described).hexdigest()}.json"
-    manifest = [{"Config": about, "RepoTags": [name], "Layers": [f"{digest}/layer.tar"]}]
+    config_json = json.dumps(image).encode()
+    config_name = f"{hashlib.sha256(config_json).hexdigest()}.json"
+    manifest = [{"Config": config_name, "RepoTags": [name], "Layers": [f"{digest}/layer.tar"]}]
     with tarfile.open(file, "w") as archive:
         for path, data in (
-            (about, described),
+            (config_name, config_json),
             (f"{digest}/layer.tar", layer),
             ("manifest.json", json.dumps(manifest).encode()),
         ):
@@ -55,8 +59,8 @@ def pack(folder: Path, name: str, file: Path, config: Json) -> None:
             archive.addfile(member, io.BytesIO(data))
 
 
-def _timeless(member: tarfile.TarInfo) -> tarfile.TarInfo:
-    """The same files make the same image, whoever packs them and whenever."""
+def _normalize(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Remove the time and the owner's names, so that the image is reproducible."""
     member.mtime = 0
     member.uname = ""
     member.gname = ""

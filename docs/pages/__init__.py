@@ -1,1 +1,1 @@
-"""The pages of the documentation that are made from the product's own tables: `make pages` writes them."""
+"""Generators of the documentation pages that derive from the product's tables (`make pages`)."""

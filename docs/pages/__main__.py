@@ -1,4 +1,4 @@
-"""Writes all that is generated from the product, but for the dashboards: `make pages` writes both."""
+"""Write all generated files except the dashboards. `make pages` writes both."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ROOT: Final = Path(__file__).parents[2]
 
 
 def generated() -> dict[str, str]:
-    """The text of each file, by its path in the repository."""
+    """Return the text of each generated file, by its path in the repository."""
     return {
         "docs/api.md": api_page((ROOT / "docs/api.md").read_text()),
         "docs/experiments.md": experiments_page(),

@@ -1,4 +1,4 @@
-"""The table of routes in docs/api.md; the rest of that page is written by hand."""
+"""Generate the table of routes in docs/api.md. The rest of that page is written by hand."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from raftchaos.api.route_spec import Route
 from raftchaos.api.routes import PREFIX, ROUTES
 
 _TABLE: Final = re.compile(r"(?<=\n\|---\|---\|---\|---\|---\|\n)(\|.*\n)*")
-_EVERYWHERE: Final = {"consistency", "atLeast"}
-"""Parameters that the page explains once."""
+_COMMON_PARAMETERS: Final = {"consistency", "atLeast"}
+"""Query parameters that the page explains once instead of in every row."""
 
 
-def api_page(written: str) -> str:
-    """The page with the rows of today."""
-    return _TABLE.sub(lambda _: "".join(map(_row, ROUTES)), written, count=1)
+def api_page(page: str) -> str:
+    """Return the page with its table of routes updated."""
+    return _TABLE.sub(lambda _: "".join(map(_row, ROUTES)), page, count=1)
 
 
 def _row(route: Route) -> str:
@@ -28,6 +28,7 @@ def _row(route: Route) -> str:
 
 def _parameters(route: Route) -> Iterator[str]:
     if route.body is not None:
-        yield f"`{{{', '.join(one.encode_name + '?' * (not one.required) for one in fields(route.body))}}}`"
-    if query := [name for name in route.query if name not in _EVERYWHERE]:
+        names = (field.encode_name if field.required else f"{field.encode_name}?" for field in fields(route.body))
+        yield f"`{{{', '.join(names)}}}`"
+    if query := [name for name in route.query if name not in _COMMON_PARAMETERS]:
         yield f"`?{'&'.join(query)}`"

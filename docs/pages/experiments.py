@@ -1,4 +1,4 @@
-"""docs/experiments.md: what the documents accept, with examples."""
+"""Generate docs/experiments.md, the reference of the experiment documents with examples."""
 
 from __future__ import annotations
 
@@ -25,26 +25,26 @@ _HEAD: Final = """# Experiments
 
 This page is generated (`make pages`); do not edit it.
 
-An experiment is a YAML file of one or more documents. `raftchaos template steady-state > experiment.yaml` writes one
-to start from, `raftchaos validate FILE` checks it without a cluster, and `raftchaos run FILE --dry-run` shows what it
-would touch. Unknown fields are errors.
+An experiment is a YAML file of one or more documents. `raftchaos template steady-state > experiment.yaml` writes a
+starting point, `raftchaos validate FILE` checks it without a cluster, and `raftchaos run FILE --dry-run` shows what it
+would affect. Unknown fields are errors.
 
-[Probes](probes.md) has the fields of `steadyState`, and [faults](faults.md) the parameters of each fault.
+[Probes](probes.md) describes the fields of `steadyState`, and [faults](faults.md) the parameters of each fault.
 """
 
 
 class _Section(NamedTuple):
     title: str
     text: str
-    part: type[SpecModel] | None
+    model: type[SpecModel] | None
     example: str
 
 
 _SECTIONS: Final = (
     _Section(
         "spec",
-        "A document of the kind ChaosOrchestration. Only `steps` is required, or `explore`. Without `steadyState`, "
-        "`assertions` or a `ledger` an experiment has no verdict, and only reports what clients saw.",
+        "A document of the kind ChaosOrchestration. It needs only `steps` or `explore`. Without `steadyState`, "
+        "`assertions` or a `ledger`, an experiment neither passes nor fails, and only reports what clients saw.",
         OrchestrationSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -60,12 +60,12 @@ spec:
     ),
     _Section(
         "variables",
-        "`{{ name }}`, in quotes, stands for the value of a variable in any other field of the spec: a text, "
-        "number, list or mapping. Alone it keeps its type, within a text it becomes text. `{{ slow.ms }}` reads a "
-        "field of a mapping. `raftchaos run FILE --set NAME=VALUE` sets another value; a variable without a value "
-        "must be set.\n\n"
-        "Inside the braces is an expression in the syntax of Jinja2, of at most 1 KiB: `+ - / // %` for numbers, "
-        "`~` to join texts, comparisons, `in`, `and`, `or`, `not`, `A if C else B`, and the filters `abs`, "
+        "`{{ name }}`, in quotes, inserts the value of a variable into any other field of the spec. The value can be a "
+        "string, number, list or mapping. It keeps its type if it fills the whole field, and becomes text inside a "
+        "longer string. `{{ slow.ms }}` reads a field of a mapping. `raftchaos run FILE --set NAME=VALUE` overrides "
+        "a variable; a variable without a value must be set this way.\n\n"
+        "The braces hold an expression in Jinja2 syntax, of at most 1 KiB: `+ - / // %` for numbers, "
+        "`~` to join strings, comparisons, `in`, `and`, `or`, `not`, `A if C else B`, and the filters `abs`, "
         "`float`, `int`, `length`, `lower`, `max`, `min`, `round`, `string`, `trim`, `upper`. Statements, calls, "
         "`*` and `**` are not available.\n\n"
         "`{fromEnvironment: NAME, default: VALUE}` reads the environment of `raftchaos run`, except "
@@ -92,8 +92,8 @@ spec:
     ),
     _Section(
         "targetNodes",
-        "Which nodes; default: all active ones. `count` and `percent` choose by the seed and the names, so the "
-        "nodes of 10 % are always among those of 50 %.",
+        "Selects the nodes; the default is all active nodes. `count` and `percent` choose by the seed and the node "
+        "names, so the nodes chosen for 10 % are always among those chosen for 50 %.",
         TargetNodes,
         """\
 apiVersion: raftchaos.io/v1
@@ -106,7 +106,7 @@ spec:
     ),
     _Section(
         "targetPods",
-        "Pods of Kubernetes instead of nodes, for the whole experiment or for one step. They are chosen when the "
+        "Selects Kubernetes pods instead of nodes, for the whole experiment or for one step. They are chosen when the "
         "experiment is submitted; `--dry-run` shows them. See [kubernetes.md](kubernetes.md#faults-in-pods).",
         TargetPods,
         """\
@@ -120,7 +120,7 @@ spec:
     ),
     _Section(
         "targetServices",
-        "The pods of a service.",
+        "Selects the pods of a Kubernetes service.",
         TargetService,
         """\
 apiVersion: raftchaos.io/v1
@@ -133,10 +133,10 @@ spec:
     ),
     _Section(
         "schedule",
-        "`raftchaos run` gives an experiment with a schedule to the cluster, which runs it at those times, each "
-        "time once, even if the leader changes. `raftchaos schedule` lists, suspends and deletes schedules; "
-        "`raftchaos freeze` sets times in which nothing starts. A daily experiment also runs exactly once on days "
-        'on which the clock changes. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.',
+        "`raftchaos run` stores an experiment with a schedule in the cluster, which runs it once at each scheduled "
+        "time, even if the leader changes. `raftchaos schedule` lists, suspends and deletes schedules; "
+        "`raftchaos freeze` sets periods in which nothing starts. A daily experiment runs exactly once even on days "
+        'when the clocks change. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.',
         ScheduleSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -157,8 +157,8 @@ spec:
     ),
     _Section(
         "rollout",
-        "Injects the faults on one node, then on 10 %, then on half of them, and ends at the stage that the "
-        "service does not survive. Each stage runs all steps. The verdict names the stage: `in stage 2 of 3 (4 "
+        "Injects the faults in stages, such as on one node, then on 10 %, then on half, and stops at the stage that "
+        "the service does not survive. Each stage runs all steps. The verdict names the stage: `in stage 2 of 3 (4 "
         "nodes)`. A failed fault or a lost node also ends a rollout.",
         Rollout,
         """\
@@ -174,11 +174,11 @@ spec:
     ),
     _Section(
         "load",
-        "Requests for a service that has no other clients, or too few to judge it. They begin when the task is "
-        "accepted, and end with it or with the lease of the node that sends them. Latency is measured from the "
-        "time a request was due, so a service that stalls cannot hide it. `raftchaos analytics` shows them as the "
+        "Sends requests to a service that has too little traffic to be evaluated. The load begins when the task is "
+        "accepted, and ends with the task or with the lease of the sending node. Latency is measured from the "
+        "time a request was due, so that stalls are not hidden. `raftchaos analytics` shows the requests as the "
         "endpoint `load NAME`. Link-local addresses are refused unless the peer runs with `--probe-link-local`. "
-        "Headers, body and login are hidden in answers, but stored in the cluster's log "
+        "Headers, body and credentials are hidden in API responses, but stored in the cluster's log "
         "([security.md](security.md)).",
         Load,
         """\
@@ -196,25 +196,26 @@ spec:
     ),
     _Section(
         "load: ledger",
-        "A failover can lose or double writes without any error. A load with a ledger writes numbered records, and "
-        "reads them after the faults. The experiment fails if a confirmed write is lost, doubled, or stands behind one "
-        "that was sent after it was confirmed. The verdict has their numbers, when they were sent (seconds after the "
-        "first fault began), and how many failed writes were written after all.\n\n"
+        "A failover can lose or duplicate writes without any error. A load with a `ledger` audits this: it writes "
+        "numbered records and reads them back after the faults. The experiment fails if a confirmed write is lost, "
+        "duplicated, or stored after a write that was sent after its confirmation. The verdict lists the numbers of "
+        "these writes, when they were sent (in seconds after the first fault began), and how many failed writes were "
+        "stored nevertheless.\n\n"
         "| url | a write is | confirmed by |\n|---|---|---|\n"
         "| `http://`, `https://` | your request, with the name of a record in place of `{record}` in URL, headers and "
-        "body | a status of 2xx |\n"
+        "body | a 2xx status |\n"
         "| `redis://:PASSWORD@HOST:PORT/0`, `rediss://`, `redis+sentinel://HOST:PORT/NAME` | `RPUSH` to a list "
-        "`raftchaos-…`, which expires after a day; `MOVED` is followed | its answer |\n"
+        "`raftchaos-…`, which expires after a day; `MOVED` is followed | its reply |\n"
         "| `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, for TLS with `?sslmode=require` | `INSERT` into the table "
-        "`raftchaos_ledger`, which is created; a later load deletes what is a day old | its commit |\n"
-        "| `kafka://HOST:PORT/TOPIC`, without TLS and SASL | a message to the first partition of a topic that is for "
-        "ledgers alone; the producer is not idempotent | all replicas in sync, or with `?acks=1` the leader |\n\n"
-        "`caFile` and `verify` say which certificates are trusted. No fault begins before a write is confirmed. The "
-        "verdict is *inconclusive* if the store cannot be read within `recoverWithinSeconds` (at least 60), after "
-        "500 000 writes of one node, and if a sending node is lost: it alone knows what was confirmed. Over HTTP a "
-        "record counts as doubled if it is named at least twice as often as the one that is named least. If one "
-        "answer is to have all records, and ends early or shows fewer and fewer, it may be only a page: that is "
-        "*inconclusive*, too.",
+        "`raftchaos_ledger`, which the load creates; later loads delete rows older than a day | its commit |\n"
+        "| `kafka://HOST:PORT/TOPIC`, without TLS and SASL | a message to the first partition of a topic reserved for "
+        "ledgers; the producer is not idempotent | all in-sync replicas, or with `?acks=1` the leader |\n\n"
+        "`caFile` and `verify` set which certificates are trusted. No fault begins before a write is confirmed. The "
+        "verdict is *inconclusive* if the store cannot be read within `recoverWithinSeconds` (at least 60), if one "
+        "node exceeds 500 000 writes, or if a sending node is lost, since only that node knows which writes were "
+        "confirmed. Over HTTP, a record counts as duplicated if it appears at least twice as often as the least "
+        "frequent record. If a single response should list all records but ends early or shows fewer and fewer, it "
+        "may be paginated, and the verdict is *inconclusive* too.",
         WriteAuditSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -237,7 +238,7 @@ spec:
         "steps",
         "Steps run one after another. All faults of a step are active together, for `durationSeconds`. With "
         "`stepsInParallel` all steps begin together, each after its `delayBeforeSeconds`. `maxIterations` repeats "
-        "all steps. A step with `orchestration` stands for all steps of another document, up to 200 steps in all.",
+        "all steps. A step with `orchestration` includes the steps of another document, up to 200 steps in total.",
         Step,
         """\
 apiVersion: raftchaos.io/v1
@@ -295,15 +296,16 @@ spec:
     ),
     _Section(
         "steps: when and else",
-        "`when` is an expression, as between the braces of [variables](#variables), that is true or false. It is "
-        "evaluated when the step is due. With `waitSeconds` the step waits until it is true, such as for a new leader "
-        "or a rollout that has begun. `raftchaos task show` lists the skipped steps. The expression can use\n\n"
+        "`when` is a boolean expression, in the syntax that [variables](#variables) use between braces. It is "
+        "evaluated when the step is due. With `waitSeconds` the step waits for it to become true, for example until a "
+        "new leader is elected or a rollout has begun. `raftchaos task show` lists the skipped steps. The expression "
+        "can use\n\n"
         "- the variables by name;\n"
         "- `steps.NAME.status` of an earlier step (`succeeded`, `failed`, `skipped`), and `steps.NAME.touched`, "
-        "the number of requests, packets or processes that its faults touched; for a name with spaces write "
+        "the number of requests, packets or processes that its faults affected; for a name with spaces write "
         "`steps['slow payments']`;\n"
-        "- `probes.NAME.asked`, `.bad` and `.unknown` of the steady state: the number of answers, or requests, "
-        "until then; and `probes.NAME.found`, the latest number that it read ([probes.md](probes.md) lists the "
+        "- `probes.NAME.asked`, `.bad` and `.unknown` of the steady state, which count the checks or requests so "
+        "far; and `probes.NAME.found`, the latest number that the probe read ([probes.md](probes.md) lists the "
         "types that have one).\n\n"
         "`else` is a step with the fields above. It runs if `when` is false.",
         None,
@@ -327,7 +329,7 @@ spec:
     _Section(
         "retarget",
         "A fault ends with its process or pod. With `retarget: replacements` it continues on the replacement for "
-        "the remaining time: a restarted process, or another pod with the same labels. Later steps also look for "
+        "the remaining time: a restarted process, or another pod with the same labels. Later steps also select "
         "their pods again. One-shot faults, such as a kill, are not repeated.",
         None,
         """\
@@ -378,25 +380,27 @@ spec:
     ),
     _Section(
         "explore",
-        "Searches for weak spots: the least that breaks the service. Each request that takes part draws its own "
-        "faults. All nodes take part that have one of the proxies. The search ends when all is settled, when "
-        "`safety.failedRequestsAtMost` is used up, or at the deadline; what is still open then is undecided.\n\n"
-        "The `traffic` probe of the entry says what a failure is: `errorShareBelow` and `latency.belowMs`. It does not "
-        "count requests that have drawn a fault, so it ends the search only if the others suffer. Without one, it is "
-        "added, with the promises of a probe of a load or of all traffic, or else `errorShareBelow: 0.01`. Other "
-        "probes of traffic and health, and those with `requestsPerSecondAbove`, have to hold only before and after the "
-        "search; if everybody takes part, so has that of the entry. Alerts and metrics see all requests, also those "
-        "that take part.\n\n"
+        "Searches for weak spots: minimal sets of faults that break the service. Each participating request gets its "
+        "own set of faults. Every node that has one of the proxies takes part. The search ends when every set is "
+        "decided, when `safety.failedRequestsAtMost` is reached, or at the deadline. Sets that are still open then "
+        "are reported as undecided.\n\n"
+        "The entry's `traffic` probe defines a failure through `errorShareBelow` and `latency.belowMs`. It ignores "
+        "requests that were given a fault, so it ends the search only if other requests are harmed. If there is no "
+        "such probe, one is added, with the objectives of a probe of a load or of all traffic, or else "
+        "`errorShareBelow: 0.01`. Other traffic and health probes, and probes with `requestsPerSecondAbove`, have to "
+        "hold only before and after the search. If all requests take part, the same applies to the entry's probe. "
+        "Alerts and metrics see all requests, including the participating ones.\n\n"
         "| verdict | when |\n|---|---|\n"
-        "| *failed* | there is a weak spot that `known` does not list, or the others suffered |\n"
-        "| *passed* | there is none, every fault and pair has held or is never used by one request, the header "
-        "arrived at every proxy, and endpoints too rare to be searched had less than a fifth of the requests |\n"
-        "| *inconclusive* | anything else; it says what is missing |\n"
+        "| *failed* | there is a weak spot that `known` does not list, or other requests were harmed |\n"
+        "| *passed* | there is no such weak spot, every fault and pair was survived or never applies to a single "
+        "request, the header reached every proxy, and endpoints too rare to be searched had less than a fifth of the "
+        "requests |\n"
+        "| *inconclusive* | anything else; the verdict says what is missing |\n"
         "| *observed* | with `lookOnly` |\n\n"
-        "With `identity: none` **all requests** get one set of faults after another, as steps: single faults, then "
-        f"larger sets that contain no weak spot; at most {limits.MAX_STEPS}. A set is a weak spot if the steady state "
-        "breaks under it. That ends the set, and the next one begins when the service has recovered. `validate` and "
-        "`run` say beforehand how many sets there are, and how long they take.",
+        "With `identity: none`, **all requests** get one set of faults after another, as steps: first single faults, "
+        f"then larger sets that contain no weak spot, up to {limits.MAX_STEPS} sets. A set is a weak spot if it breaks "
+        "the steady state. Its faults then end, and the next set begins when the service has recovered. `validate` "
+        "and `run` report in advance how many sets there are and how long they take.",
         Explore,
         """\
 apiVersion: raftchaos.io/v1
@@ -427,13 +431,13 @@ spec:
     ),
     _Section(
         "assertions",
-        "What else must be true for the task to pass, decided at its end from the data that the peers recorded. "
-        "Each entry makes one claim. If one does not hold, the task has failed; if the data cannot decide it, the "
-        "task is inconclusive. The verdict, `raftchaos task show` and the report have the finding for each.\n\n"
-        "Claims about a proxy compare with the time before the first fault, which waits for at least 20 requests "
-        "in 5 s. The demand must be constant, such as that of a `load`. A circuit breaker counts as open once no "
-        "request came for as long as five took before, at least 3 s. While a proxy refuses connections, its "
-        "requests cannot be counted.",
+        "Further conditions for the task to pass, evaluated at its end from the data that the peers recorded. "
+        "Each entry makes one claim. If a claim is false, the task fails; if the data cannot decide it, the "
+        "task is inconclusive. The verdict, `raftchaos task show` and the report show the result of each.\n\n"
+        "Claims about a proxy compare with a baseline, so the first fault waits for at least 20 requests "
+        "in 5 s. The request rate must be constant, as that of a `load` is. A circuit breaker counts as open once no "
+        "request has arrived for the time that five requests took in the baseline, and for at least 3 s. Requests "
+        "cannot be counted while a proxy refuses connections.",
         Assertion,
         """\
 apiVersion: raftchaos.io/v1
@@ -447,7 +451,7 @@ spec:
     - name: pager
       type: alert
       parameters: {url: "http://prometheus:9090", names: [PaymentsFail]}
-      during: [before]             # afterwards it may fire, and shall
+      during: [before]             # it is expected to fire later
   steps:
     - {name: errors, scenario: http_error, durationSeconds: 90, parameters: {proxy: payments, statusCode: 503}}
   assertions:
@@ -462,11 +466,11 @@ spec:
     _Section(
         "hooks",
         "A request or a command before the first fault or at the end, for example to announce an experiment, warm "
-        "a cache or add an annotation in Grafana. One active node calls each, at most three times until it "
-        "succeeds. If a start hook fails, no fault is injected and the task is inconclusive; end hooks still run. "
+        "a cache or add an annotation in Grafana. One active node calls each hook, and makes up to three attempts. "
+        "If a start hook fails, no fault is injected and the task is inconclusive; end hooks still run. "
         "The verdict names end hooks that failed. If the node is lost, another one calls the hook again with the "
         "same id: the header `Raftchaos-Id`, or `RAFTCHAOS_ID` in the environment of a command. Hooks can reach "
-        "the same addresses and commands as probes. Headers, bodies and logins are hidden in answers.",
+        "the same addresses and commands as probes. Headers, bodies and credentials are hidden in API responses.",
         Hook,
         """\
 apiVersion: raftchaos.io/v1
@@ -495,14 +499,14 @@ apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: careful}
 spec:
-  environment: prod            # peers that were started with `--environment prod` take no others
+  environment: prod            # peers started with `--environment prod` refuse other experiments
   steps: [{name: slow, scenario: latency}]
   safety: {maxPercent: 34, abortOnHealthBelow: 60, deadlineSeconds: 300}
 """,
     ),
     _Section(
         "ChaosScenario",
-        "A named group of faults with their parameters, for steps of documents in the same files.",
+        "A named group of faults with their parameters, which steps in the same files can refer to.",
         ScenarioSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -526,11 +530,11 @@ spec:
 
 
 def experiments_page() -> str:
-    """The text of the page."""
+    """Return the text of the page."""
     lines = [_HEAD.rstrip("\n")]
     for section in _SECTIONS:
         lines += ["", f"## {section.title}", "", section.text]
-        lines += ["", *render_field_table(document_fields(section.part))] if section.part else []
+        lines += ["", *render_field_table(document_fields(section.model))] if section.model else []
         if section.example:
             lines += ["", f"```yaml\n{section.example}```"]
     return "\n".join(lines) + "\n"

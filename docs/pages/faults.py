@@ -1,4 +1,4 @@
-"""docs/faults.md: the catalogue of faults."""
+"""Generate docs/faults.md, the catalog of faults."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from raftchaos.model.faults.catalog import FAULTS
 
 
 def faults_page() -> str:
-    """The text of the page."""
+    """Return the text of the page."""
     scenarios = {name: SCENARIO_SUMMARIES.get(name, "") for name in BUILT_IN_SCENARIOS}
     return render_catalog_page(
-        FAULTS.values(), lambda need: (REQUIREMENTS[need].meaning, REQUIREMENTS[need].remedy), scenarios
+        FAULTS.values(),
+        lambda requirement: (REQUIREMENTS[requirement].meaning, REQUIREMENTS[requirement].remedy),
+        scenarios,
     )

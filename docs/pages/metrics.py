@@ -1,4 +1,4 @@
-"""docs/metrics.md: the catalogue as a page, with who uses each metric."""
+"""Generate docs/metrics.md: the catalog of metrics, with the panels and rules that use each."""
 
 from __future__ import annotations
 
@@ -18,72 +18,74 @@ from raftchaos.telemetry.catalogue.metric import OTHER, DynamicLabel, LabelValue
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _NAME: Final = re.compile(r"\braftchaos_[a-z0-9_]+")
-_PARTS: Final = re.compile(r"_(bucket|count|sum)$")
+_HISTOGRAM_SUFFIX: Final = re.compile(r"_(bucket|count|sum)$")
 RUNNING: Final = 20
-"""Running tasks of the large cluster in the page and the benchmark."""
+"""The number of running tasks that the page and the benchmark assume for a large cluster."""
 
 
 def most_series() -> int:
-    """The bound of a large cluster: 500 nodes, 1 000 tasks in the state, 20 of them running."""
+    """Return the maximum number of series with 500 nodes and 1,000 tasks, of which 20 are running."""
     return max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
 
 
 def metrics_page() -> str:
-    """The text of docs/metrics.md."""
-    used = uses()
+    """Return the text of the page."""
+    usages = uses()
     lines = [
         "# Metrics",
         "",
-        "Every peer serves its metrics at `/metrics` of its API address, in the Prometheus text format. They include",
-        "those of its other processes, with the label `component` where a family has one series for each. This page is",
+        "Every peer serves its metrics at `/metrics` on its API address, in the Prometheus text format. They include",
+        "the metrics of its child processes; the label `component` tells the processes apart. This page is",
         "generated (`make pages`); do not edit it.",
         "",
-        "All label values listed here exist from the start, with 0. A label whose values are names has a series for",
-        "each of them, which ends with it. Metrics marked *cluster* describe the whole cluster, and every peer exports",
-        "them: read them with `max by (job, …)` and their labels, so that each cluster counts once; their counters",
-        "count since the peer started. The others describe the peer that exports them. Anything without a listed value",
-        f"counts as `{OTHER}`, such as a fault of an installed package.",
+        "Every label value listed here is exported from the start, with the value 0. A label that holds names has one",
+        "series per name, for as long as the named object exists. Metrics marked *cluster* describe the whole cluster",
+        "and are exported by every peer. Aggregate them with `max by (job, …)` and their own labels, so that each",
+        "cluster counts once. Their counters start when the peer starts. All other metrics describe the peer that",
+        f"exports them. A value that is not listed, such as a fault from a plug-in, is reported as `{OTHER}`.",
         "",
         f"A peer exports at most {_rounded(most_series())} series in a cluster of {limits.MAX_NODES} nodes with "
         f"{RUNNING}",
-        f"running tasks: up to {_rounded(max_series(0, 0, 0, 0))} that always exist, {_each(nodes=1)} for each node,",
-        f"{_each(voters=1)} for each voter, {_each(running=1)} for each running task and {_each(ended=1)} for each of",
+        f"running tasks: up to {_rounded(max_series(0, 0, 0, 0))} that always exist, "
+        f"{_series_per(nodes=1)} for each node,",
+        f"{_series_per(voters=1)} for each voter, {_series_per(running=1)} for each running task and "
+        f"{_series_per(ended=1)} for each of",
         f"the last {limits.MAX_TASK_SERIES} that ended.",
         "",
-        *_table(METRICS, used),
+        *_table(METRICS, usages),
         "",
         "## The operator",
         "",
-        "`raftchaos operator run --listen HOST:PORT` serves these at `/metrics` there, over TLS. All operators say the",
-        "same of the experiments, so read these with `max by (job, …)`, too.",
+        "`raftchaos operator run --listen HOST:PORT` serves these metrics at `/metrics`, over TLS. All operators",
+        "report the same values for the experiments, so aggregate these with `max by (job, …)` too.",
         "",
-        *_table(operator.METRICS, used),
+        *_table(operator.METRICS, usages),
     ]
     return "\n".join(lines) + "\n"
 
 
-def _table(metrics: Sequence[Metric], used: Mapping[str, list[str]]) -> Iterator[str]:
+def _table(metrics: Sequence[Metric], usages: Mapping[str, list[str]]) -> Iterator[str]:
     yield "| metric | type | unit | labels | meaning | used by |"
     yield "|---|---|---|---|---|---|"
-    yield from (_row(metric, used.get(metric.name, [])) for metric in metrics)
+    yield from (_row(metric, usages.get(metric.name, [])) for metric in metrics)
 
 
 def _rounded(number: int) -> str:
-    """Up to the next hundred, so that a new fault seldom changes it."""
+    """Round up to the next hundred, so that a new fault rarely changes the page."""
     return f"{-(-number // 100) * 100:,}".replace(",", " ")
 
 
-def _each(**one: int) -> int:
-    nothing = dict.fromkeys(("nodes", "running", "ended", "voters"), 0)
-    return max_series(**{**nothing, **one}) - max_series(**nothing)
+def _series_per(**counts: int) -> int:
+    zeros = dict.fromkeys(("nodes", "running", "ended", "voters"), 0)
+    return max_series(**{**zeros, **counts}) - max_series(**zeros)
 
 
-def _row(metric: Metric, used: list[str]) -> str:
+def _row(metric: Metric, used_by: list[str]) -> str:
     labels = "<br>".join(f"`{name}`: {_values(values)}" for name, values in metric.labels.items())
     scope = " *(cluster)*" if metric.cluster_wide else ""
     buckets = f" Buckets: {', '.join(f'{bound:g}' for bound in metric.buckets)}." if metric.buckets else ""
     meaning = f"{metric.description}.{buckets}{scope}"
-    return f"| `{metric.name}` | {metric.type} | {metric.unit} | {labels} | {meaning} | {'<br>'.join(used)} |"
+    return f"| `{metric.name}` | {metric.type} | {metric.unit} | {labels} | {meaning} | {'<br>'.join(used_by)} |"
 
 
 def _values(values: LabelValues) -> str:
@@ -93,26 +95,26 @@ def _values(values: LabelValues) -> str:
 
 
 def uses(root: Path = ROOT) -> Mapping[str, list[str]]:
-    """Which panels of the dashboards and which rules use each metric, in the order of their files."""
-    found: defaultdict[str, dict[str, None]] = defaultdict(dict)
+    """Return the panels and rules that use each metric, in the order of their files."""
+    places_by_metric: defaultdict[str, dict[str, None]] = defaultdict(dict)
     for place, expression in (*_panels(root), *_rules(root)):
         for name in _NAME.findall(expression):
-            base = _PARTS.sub("", name)
-            found[name if name in BY_NAME else base][place] = None
-    return {name: list(places) for name, places in found.items()}
+            base = _HISTOGRAM_SUFFIX.sub("", name)
+            places_by_metric[name if name in BY_NAME else base][place] = None
+    return {name: list(places) for name, places in places_by_metric.items()}
 
 
 def _panels(root: Path) -> Iterator[tuple[str, str]]:
     for path in sorted((root / "grafana" / "dashboards").glob("*.json")):
-        for panel in _inside(json.loads(path.read_text()).get("panels", ())):
+        for panel in _flatten(json.loads(path.read_text()).get("panels", ())):
             for target in panel.get("targets", ()):
                 yield f"{path.stem}: {panel['title']}", str(target.get("expr", ""))
 
 
-def _inside(panels: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+def _flatten(panels: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     for panel in panels:
         yield panel
-        yield from _inside(panel.get("panels", []))
+        yield from _flatten(panel.get("panels", []))
 
 
 def _rules(root: Path) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""docs/statuses.md: the life cycles of tasks and runs, drawn from the tables that `apply` obeys."""
+"""Generate docs/statuses.md: state diagrams of tasks and runs, from the state machine's transition tables."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from raftchaos.core.apply.transitions import RUN_TRANSITIONS, TASK_TRANSITIONS, 
 
 
 def statuses_page() -> str:
-    """The page."""
+    """Return the text of the page."""
     return f"""# Statuses
 
-This page is generated (`make pages`); do not edit it. Each arrow names the commands of the log that cause it.
+This page is generated (`make pages`); do not edit it. Each arrow names the log commands that cause the transition.
 
 ## A task
 
@@ -25,13 +25,13 @@ A run of a one-shot step (such as `process_kill`) ends as `done` and is never re
 """
 
 
-def _diagram(moves: Iterable[RunTransition | TaskTransition]) -> str:
-    """One arrow for each pair of statuses, its causes in the order of the table; ends where no arrow leaves."""
+def _diagram(transitions: Iterable[RunTransition | TaskTransition]) -> str:
+    """Return a Mermaid diagram with one arrow per pair of statuses. A status without exits is final."""
     arrows: dict[tuple[str, str], list[str]] = {}
-    for move in moves:
-        arrows.setdefault((str(move.before or "[*]"), str(move.after)), []).append(move.cause)
-    leaving = {before for before, _ in arrows}
-    ends = dict.fromkeys(after for _, after in arrows if after not in leaving)
+    for transition in transitions:
+        arrows.setdefault((str(transition.before or "[*]"), str(transition.after)), []).append(transition.cause)
+    non_final = {before for before, _ in arrows}
+    final_statuses = dict.fromkeys(after for _, after in arrows if after not in non_final)
     lines = [f"    {before} --> {after}: {', '.join(causes)}" for (before, after), causes in arrows.items()]
-    lines += [f"    {end} --> [*]" for end in ends]
+    lines += [f"    {status} --> [*]" for status in final_statuses]
     return "\n".join(["```mermaid", "stateDiagram-v2", *lines, "```"])

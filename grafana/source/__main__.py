@@ -1,4 +1,4 @@
-"""Writes grafana/dashboards: `python -m grafana.source`."""
+"""Write the files in grafana/dashboards (`python -m grafana.source`)."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ SOURCES: Final = (overview, distributed, orchestration, analytics, kubernetes)
 
 
 def built() -> dict[str, str]:
-    """The JSON of each dashboard, by the name of its file."""
-    return {f"{one.NAME}.json": dashboard(one.NAME, one.PURPOSE, one.ROWS, one.VARIABLES) for one in SOURCES}
+    """Return the JSON of each dashboard, by file name."""
+    return {
+        f"{source.NAME}.json": dashboard(source.NAME, source.PURPOSE, source.ROWS, source.VARIABLES)
+        for source in SOURCES
+    }
 
 
 if __name__ == "__main__":

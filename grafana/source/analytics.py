@@ -1,23 +1,36 @@
-"""What the experiments did to the service, and what the analysts found."""
+"""The analytics dashboard: the impact of experiments on the service, and the analysts' findings."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from grafana.source.panels import BAD_IF_ANY, BLUE, GREEN, RED, YELLOW, Panel, Row, bars, cells, heat, lines, number
+from grafana.source.panels import (
+    BAD_IF_ANY,
+    BLUE,
+    GREEN,
+    RED,
+    YELLOW,
+    Panel,
+    Row,
+    bars,
+    heatmap_panel,
+    lines,
+    number,
+    table_panel,
+)
 from grafana.source.queries import (
     Query,
     cluster_growth,
     growth,
     increase,
-    known,
-    of,
-    of_faults,
+    increase_by_fault,
     or_none,
     quantile,
     rate,
+    selector,
+    without_nan,
 )
-from grafana.source.words import ANSWERS
+from grafana.source.words import HTTP_STATUSES
 
 NAME: Final = "raftchaos-analytics"
 PURPOSE: Final = "What the experiments did to the service: impact, anomalies, forecasts and health."
@@ -32,20 +45,20 @@ _IMPACT: Final = Row(
         number(
             "Impact severity",
             "How severe is the worst open anomaly?",
-            Query(f"max({of('raftchaos_chaos_impact_severity')} >= 0)"),
+            Query(f"max({selector('raftchaos_chaos_impact_severity')} >= 0)"),
             unit="percentunit",
             thresholds=_SEVERITY,
         ),
         number(
             "Peak of the impact",
-            "How severe was the worst anomaly in the shown time?",
-            Query(f"max(max_over_time({of('raftchaos_chaos_impact_severity')}[$__range]) >= 0)"),
+            "How severe was the worst anomaly in the selected time range?",
+            Query(f"max(max_over_time({selector('raftchaos_chaos_impact_severity')}[$__range]) >= 0)"),
             unit="percentunit",
             thresholds=_SEVERITY,
         ),
         number(
             "Unexpected anomalies",
-            "Was there an anomaly that no fault explains in the shown time?",
+            "Was there an anomaly that no fault explains in the selected time range?",
             Query(f"sum({increase('raftchaos_anomalies_total', expected='false')})"),
             thresholds=BAD_IF_ANY,
         ),
@@ -56,7 +69,7 @@ _IMPACT: Final = Row(
         ),
         number(
             "Failed requests",
-            "What share of the requests in the shown time failed or got a server error?",
+            "What share of the requests in the selected time range failed or got a server error?",
             Query(
                 f"sum({increase('raftchaos_requests_total', status='~5xx|broken')})"
                 f" / (sum({increase('raftchaos_requests_total')}) > 0)"
@@ -66,7 +79,7 @@ _IMPACT: Final = Row(
         ),
         number(
             "Slowdown",
-            "How far is the 95th percentile of latency now above that of the whole shown time?",
+            "How far is the 95th percentile of latency now above that of the selected time range?",
             Query(
                 f"{quantile(0.95, 'raftchaos_latency_observed_seconds')} - histogram_quantile(0.95, "
                 f"sum by (le) ({increase('raftchaos_latency_observed_seconds_bucket')}))"
@@ -80,7 +93,7 @@ _IMPACT: Final = Row(
             Query(quantile(0.5, "raftchaos_latency_observed_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_latency_observed_seconds"), "p95"),
             Query(quantile(0.99, "raftchaos_latency_observed_seconds"), "p99"),
-            Query(f"max({of('raftchaos_oldest_request_seconds')})", "oldest unanswered"),
+            Query(f"max({selector('raftchaos_oldest_request_seconds')})", "oldest unanswered"),
             unit="s",
         ),
         lines(
@@ -96,9 +109,9 @@ _IMPACT: Final = Row(
             Query(f"sum by (status) ({rate('raftchaos_requests_total')})", "{{status}}"),
             unit="reqps",
             stacked=True,
-            colors=ANSWERS,
+            colors=HTTP_STATUSES,
         ),
-        heat(
+        heatmap_panel(
             "All latencies",
             "Do some requests take much longer than others?",
             Query(f"sum by (le) ({rate('raftchaos_latency_observed_seconds_bucket')})", "{{le}}", format="heatmap"),
@@ -166,11 +179,11 @@ _EVENTS: Final = Row(
             Query(f"sum({rate('raftchaos_rate_limit_violations_total')})", "violations"),
             unit="reqps",
         ),
-        cells(
+        table_panel(
             "Impact of each fault",
-            "How often was each fault injected, how much did it touch, and how often did reverting it fail?",
+            "How often was each fault injected, how much did it affect, and how often did reverting it fail?",
             *(
-                Query(of_faults(counter), instant=True, format="table")
+                Query(increase_by_fault(counter), instant=True, format="table")
                 for counter in (
                     "raftchaos_fault_injections_total",
                     "raftchaos_fault_effect_total",
@@ -183,23 +196,23 @@ _EVENTS: Final = Row(
 )
 
 _RESOURCES: Final = {"cpu_percent": "the CPU", "memory_percent": "memory", "disk_percent": "the disk"}
-_LATER: Final = "not known in the first hour"
+_WARM_UP_TEXT: Final = "not known in the first hour"
 
 
 def _band(metric: str, resource: str) -> Panel:
-    """The forecast of a resource, beside the actual values; of several peers the one with the largest values."""
-    lines_of = {"upper": "upper", "lower": "lower", "predicted": "predicted", "came": "actual"}
+    """Draw a resource's forecast next to its actual use, taking the maximum over the peers."""
+    suffix_by_legend = {"upper": "upper", "lower": "lower", "predicted": "predicted", "came": "actual"}
     return lines(
         f"Forecast band of {resource}",
         f"Was the use of {resource} within its forecast?",
         *(
-            Query(known(f"max by (metric) ({of(f'raftchaos_forecast_{line}', metric=metric)})"), legend)
-            for legend, line in lines_of.items()
+            Query(without_nan(f"max by (metric) ({selector(f'raftchaos_forecast_{suffix}', metric=metric)})"), legend)
+            for legend, suffix in suffix_by_legend.items()
         ),
         band=("upper", "lower"),
         colors={"upper": "light-blue", "lower": "light-blue", "predicted": BLUE, "came": "orange"},
         unit="percent",
-        empty=_LATER,
+        empty=_WARM_UP_TEXT,
         width=8,
     )
 
@@ -224,16 +237,18 @@ _FINDINGS: Final = Row(
         lines(
             "Health by component",
             "Which component lowers the health?",
-            Query(f"min by (component) ({of('raftchaos_health_score')} >= 0)", "{{component}}"),
+            Query(f"min by (component) ({selector('raftchaos_health_score')} >= 0)", "{{component}}"),
             thresholds=_HEALTH,
         ),
         *(_band(metric, resource) for metric, resource in _RESOURCES.items()),
         lines(
             "Resources that run out",
             "How likely is a resource to run out within half an hour?",
-            Query(known(f"max by (metric) ({of('raftchaos_forecast_crossing_probability')})"), "{{metric}}"),
+            Query(
+                without_nan(f"max by (metric) ({selector('raftchaos_forecast_crossing_probability')})"), "{{metric}}"
+            ),
             unit="percentunit",
-            empty=_LATER,
+            empty=_WARM_UP_TEXT,
         ),
         lines(
             "Insights",
@@ -243,7 +258,7 @@ _FINDINGS: Final = Row(
         number(
             "Coverage of the intervals",
             "What share of the actual values was within the 95 % interval of the forecast?",
-            Query(f"avg({of('raftchaos_forecast_coverage_ratio')} >= 0)"),
+            Query(f"avg({selector('raftchaos_forecast_coverage_ratio')} >= 0)"),
             unit="percentunit",
             thresholds=((None, RED), (0.85, YELLOW), (0.91, GREEN)),
             empty="not yet",
@@ -252,7 +267,7 @@ _FINDINGS: Final = Row(
         number(
             "Forecast error",
             "How large are the forecast errors, relative to the intervals?",
-            Query(f"avg({of('raftchaos_forecast_error_ratio')} >= 0)"),
+            Query(f"avg({selector('raftchaos_forecast_error_ratio')} >= 0)"),
             unit="short",
             thresholds=((None, GREEN), (1, YELLOW)),
             empty="not yet",
@@ -278,9 +293,9 @@ def _decomposition(metric: str, subject: str, unit: str) -> Panel:
     colors = {"observed": "light-blue", "trend": BLUE, "seasonal": GREEN, "remainder": "orange"}
     queries = []
     for component in colors:
-        series = known(of("raftchaos_decomposition", metric=metric, component=component))
+        series = without_nan(selector("raftchaos_decomposition", metric=metric, component=component))
         average = f"avg by (metric) {series}"
-        if unit == "s":  # the analyst records latency in milliseconds
+        if unit == "s":  # The analyst records latency in milliseconds.
             average += " / 1000"
         queries.append(Query(average, component))
     return lines(
@@ -289,7 +304,7 @@ def _decomposition(metric: str, subject: str, unit: str) -> Panel:
         *queries,
         colors=colors,
         unit=unit,
-        empty=_LATER,
+        empty=_WARM_UP_TEXT,
         width=8,
     )
 

@@ -1,11 +1,33 @@
-"""The cluster: its nodes, its leader, and whether the log keeps up."""
+"""The cluster dashboard: nodes, leader, tasks and the Raft log."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from grafana.source.panels import BAD_IF_ANY, GREEN, RED, YELLOW, Row, bars, cells, heat, lines, number, states
-from grafana.source.queries import Query, by_name, cluster, cluster_growth, cluster_increase, of, quantile, rate, rise
+from grafana.source.panels import (
+    BAD_IF_ANY,
+    GREEN,
+    RED,
+    YELLOW,
+    Row,
+    bars,
+    heatmap_panel,
+    lines,
+    number,
+    states,
+    table_panel,
+)
+from grafana.source.queries import (
+    Query,
+    by_name,
+    cluster,
+    cluster_growth,
+    cluster_increase,
+    quantile,
+    rate,
+    rise,
+    selector,
+)
 from grafana.source.words import LEADS, NODE, STATUSES, TASK, YES_IS_GOOD, node_states, task_states
 
 NAME: Final = "raftchaos-distributed"
@@ -13,29 +35,29 @@ PURPOSE: Final = "The cluster itself: nodes, leader, quorum, Raft log, and the t
 VARIABLES: Final = ("node", "task")
 
 _HASHES: Final = (
-    f'count_values by (job, instance) ("index", {of("raftchaos_raft_state_hash_index")}) '
-    f"* on (job, instance) group_left () {of('raftchaos_raft_state_hash')}"
+    f'count_values by (job, instance) ("index", {selector("raftchaos_raft_state_hash_index")}) '
+    f"* on (job, instance) group_left () {selector('raftchaos_raft_state_hash')}"
 )
-"""The hash of each peer's state, with the index at which it was made as a label."""
+"""The hash of each peer's state, with its log index as a label."""
 
-_WELL: Final = Row(
+_HEALTH_ROW: Final = Row(
     "Is the cluster healthy?",
     (
         number(
             "Active nodes",
-            "How many nodes answer and are healthy?",
+            "How many nodes respond and are healthy?",
             Query(f"sum({cluster('raftchaos_node_status', status='active', node='~$node')})"),
             thresholds=((None, RED), (1, GREEN)),
         ),
         number(
             "Leaders",
             "Is there exactly one leader?",
-            Query(f"sum by (job) ({of('raftchaos_is_leader')})", "{{job}}"),
+            Query(f"sum by (job) ({selector('raftchaos_is_leader')})", "{{job}}"),
             thresholds=((None, RED), (1, GREEN), (2, RED)),
         ),
         number(
             "Leader",
-            "Which peer leads?",
+            "Which peer is the leader?",
             Query(f"{by_name('raftchaos_is_leader')} == 1", "{{node}}"),
             thresholds=((None, GREEN),),
             texts={"1": ("leads", GREEN)},
@@ -43,17 +65,17 @@ _WELL: Final = Row(
         number(
             "Term",
             "In which Raft term is the cluster?",
-            Query(f"max({of('raftchaos_leader_term')})"),
+            Query(f"max({selector('raftchaos_leader_term')})"),
         ),
         number(
             "Quorum margin",
             "How many more voters may fail before the cluster loses its quorum?",
-            Query(f"min(max by (job) ({of('raftchaos_raft_quorum_margin')}))"),
+            Query(f"min(max by (job) ({selector('raftchaos_raft_quorum_margin')}))"),
             thresholds=((None, RED), (1, GREEN)),
         ),
         number(
             "Success rate",
-            "What share of the tasks that ended in the shown time passed, without those that asked nothing?",
+            "What share of the tasks that ended in the selected time range passed, not counting observe-only tasks?",
             Query(
                 f"sum({cluster_increase('raftchaos_task_completed_total', result='passed')})"
                 f" / sum({cluster_increase('raftchaos_task_completed_total', result='!observed')} > 0)"
@@ -106,7 +128,7 @@ _TASKS: Final = Row(
             width=6,
         ),
         states("Task time-line", "When was each task in which state?", Query(task_states(), "{{task}}"), texts=TASK),
-        cells(
+        table_panel(
             "Tasks",
             "Which tasks are there, and what is their status?",
             Query(f"{cluster('raftchaos_task_status', task='~$task')} == 1", instant=True, format="table"),
@@ -128,14 +150,14 @@ _RAFT: Final = Row(
     (
         lines(
             "Commit latency",
-            "How long does a command take until it is applied?",
+            "How long does it take to commit and apply a command?",
             Query(quantile(0.5, "raftchaos_raft_commit_seconds"), "p50"),
             Query(quantile(0.99, "raftchaos_raft_commit_seconds"), "p99"),
             unit="s",
         ),
-        heat(
+        heatmap_panel(
             "Distribution of commit latency",
-            "Are there two kinds of commits, fast ones and slow ones?",
+            "Do some commits take much longer than others?",
             Query(f"sum by (le) ({rate('raftchaos_raft_commit_seconds_bucket')})", "{{le}}", format="heatmap"),
         ),
         lines(
@@ -146,18 +168,18 @@ _RAFT: Final = Row(
         lines(
             "Apply lag",
             "Does a peer lag in applying committed entries?",
-            Query(f"max by (instance) ({of('raftchaos_raft_apply_lag_entries')})", "{{instance}}"),
+            Query(f"max by (instance) ({selector('raftchaos_raft_apply_lag_entries')})", "{{instance}}"),
         ),
         lines(
             "Members behind the leader",
             "Which members lack committed entries?",
-            Query(f"max by (node) ({of('raftchaos_raft_member_behind_entries', node='~$node')})", "{{node}}"),
+            Query(f"max by (node) ({selector('raftchaos_raft_member_behind_entries', node='~$node')})", "{{node}}"),
         ),
         lines(
             "Raft timer lag and election timeout",
             "Is a peer's timer so late that it may cause a needless election?",
             Query(quantile(0.99, "raftchaos_raft_tick_late_seconds", "instance"), "{{instance}} p99"),
-            Query(f"min({of('raftchaos_raft_election_timeout_seconds')})", "election timeout"),
+            Query(f"min({selector('raftchaos_raft_election_timeout_seconds')})", "election timeout"),
             unit="s",
             colors={"election timeout": RED},
         ),
@@ -190,14 +212,14 @@ _AGREEMENT: Final = Row(
         states(
             "Links between voters",
             "Which peer cannot reach which?",
-            Query(f"max by (node, peer) ({of('raftchaos_raft_link')})", "{{node}} to {{peer}}"),
+            Query(f"max by (node, peer) ({selector('raftchaos_raft_link')})", "{{node}} to {{peer}}"),
             texts=YES_IS_GOOD,
             width=20,
         ),
         lines(
             "Log entries",
             "Is the log of a peer compacted?",
-            Query(f"max by (instance) ({of('raftchaos_raft_log_entries')})", "{{instance}}"),
+            Query(f"max by (instance) ({selector('raftchaos_raft_log_entries')})", "{{instance}}"),
         ),
         lines(
             "Snapshots",
@@ -209,4 +231,4 @@ _AGREEMENT: Final = Row(
     open=False,
 )
 
-ROWS: Final = (_WELL, _TASKS, _RAFT, _AGREEMENT)
+ROWS: Final = (_HEALTH_ROW, _TASKS, _RAFT, _AGREEMENT)

@@ -1,22 +1,22 @@
-"""The operator: whether experiments applied to Kubernetes are taken, and how they go."""
+"""The Kubernetes dashboard: the operator and the progress of its experiments."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from grafana.source.panels import BAD_IF_ANY, GOOD_IF_ONE, Row, cells, lines, number
-from grafana.source.queries import Query, growth, increase, of, or_none, quantile, rate
+from grafana.source.panels import BAD_IF_ANY, GOOD_IF_ONE, Row, lines, number, table_panel
+from grafana.source.queries import Query, growth, increase, or_none, quantile, rate, selector
 
 NAME: Final = "raftchaos-kubernetes"
-PURPOSE: Final = "Experiments applied to Kubernetes: whether the operator takes them, and how they go."
+PURPOSE: Final = "Experiments applied to Kubernetes: whether the operator accepts them, and their progress."
 VARIABLES: Final = ()
 
-_ONE: Final = "{{namespace}}/{{name}}"
+_EXPERIMENT_LEGEND: Final = "{{namespace}}/{{name}}"
 
 
-def _each(metric: str) -> str:
-    """A metric of each experiment, once however many operators there are."""
-    return f"max by (namespace, name) ({of(metric)})"
+def _per_experiment(metric: str) -> str:
+    """Select one series per experiment, regardless of the number of operators."""
+    return f"max by (namespace, name) ({selector(metric)})"
 
 
 _NOW: Final = Row(
@@ -24,20 +24,20 @@ _NOW: Final = Row(
     (
         number(
             "Acting operators",
-            "Does one of the operators act?",
-            Query(f"sum({of('raftchaos_operator_leader')})"),
+            "Is one of the operators the active leader?",
+            Query(f"sum({selector('raftchaos_operator_leader')})"),
             thresholds=GOOD_IF_ONE,
             width=8,
         ),
         number(
             "Experiments under way",
             "How many experiments in Kubernetes have not ended?",
-            Query(f"max({of('raftchaos_operator_active_orchestrations')})"),
+            Query(f"max({selector('raftchaos_operator_active_orchestrations')})"),
             width=8,
         ),
         number(
             "Failed tries",
-            "How often did the operator fail and try again in the shown time?",
+            "How often did the operator fail and retry in the selected time range?",
             Query(f"sum({increase('raftchaos_operator_reconciliation_errors_total')})"),
             thresholds=BAD_IF_ANY,
             width=8,
@@ -45,14 +45,14 @@ _NOW: Final = Row(
         lines(
             "Progress",
             "What is the progress of each experiment?",
-            Query(_each("raftchaos_operator_orchestration_progress"), _ONE),
+            Query(_per_experiment("raftchaos_operator_orchestration_progress"), _EXPERIMENT_LEGEND),
             unit="percentunit",
         ),
-        cells(
+        table_panel(
             "Steps",
             "Which step is each experiment at, and how many have failed?",
-            Query(_each("raftchaos_operator_orchestration_step"), instant=True, format="table"),
-            Query(_each("raftchaos_operator_orchestration_failed_steps"), instant=True, format="table"),
+            Query(_per_experiment("raftchaos_operator_orchestration_step"), instant=True, format="table"),
+            Query(_per_experiment("raftchaos_operator_orchestration_failed_steps"), instant=True, format="table"),
             columns={"namespace": "namespace", "name": "name", "Value #A": "step", "Value #B": "failed"},
         ),
     ),
@@ -63,7 +63,7 @@ _WORK: Final = Row(
     (
         lines(
             "Failed tries by error",
-            "Who does not answer, or refuses: the API server (kubernetes) or the cluster of peers?",
+            "Do the errors come from the API server (kubernetes) or from the peers?",
             Query(
                 or_none(
                     f"sum by (error_type) ({growth('raftchaos_operator_reconciliation_errors_total')}) > 0",
@@ -76,7 +76,7 @@ _WORK: Final = Row(
         ),
         lines(
             "Tries and changes",
-            "How much is there to do?",
+            "How many reconciliations and resource events does the operator handle?",
             Query(f"sum({rate('raftchaos_operator_reconciliations_total')})", "tries"),
             Query(f"sum by (event) ({rate('raftchaos_operator_crd_events_total')})", "{{event}}"),
             unit="ops",

@@ -1,4 +1,4 @@
-"""A dashboard around its rows: variables, links, annotations, and a place and a number for each panel."""
+"""Assemble a dashboard from its rows: variables, links, annotations, and each panel's position and ID."""
 
 from __future__ import annotations
 
@@ -23,43 +23,43 @@ DASHBOARDS: Final = {
     "raftchaos-analytics": "Analytics",
     "raftchaos-kubernetes": "Kubernetes",
 }
-"""Name of the file and of the dashboard in Grafana, and what it is called."""
+"""The title of each dashboard, by its file name, which is also its UID in Grafana."""
 
 
 def dashboard(name: str, purpose: str, rows: Sequence[Row], variables: Sequence[str] = ()) -> str:
-    """The JSON of one dashboard, with those of the variables `node` and `task` that it uses."""
-    made = builders.Dashboard(f"raftchaos / {DASHBOARDS[name]}").uid(name).description(purpose)
-    made.tags(["raftchaos"]).readonly().timezone("browser").refresh("10s").time("now-30m", "now")
-    made.tooltip(models.DashboardCursorSync.CROSSHAIR)
-    for variable in (_source(), *_scope(), *(_QUERIED[name]() for name in variables)):
-        made.with_variable(variable)
+    """Return a dashboard's JSON. `variables` lists which of `node` and `task` it uses."""
+    builder = builders.Dashboard(f"raftchaos / {DASHBOARDS[name]}").uid(name).description(purpose)
+    builder.tags(["raftchaos"]).readonly().timezone("browser").refresh("10s").time("now-30m", "now")
+    builder.tooltip(models.DashboardCursorSync.CROSSHAIR)
+    for variable in (_source(), *_scope(), *(_OPTIONAL_VARIABLES[name]() for name in variables)):
+        builder.with_variable(variable)
     for other, title in DASHBOARDS.items():
         if other != name:
             link = builders.DashboardLink(title).type(models.DashboardLinkType.LINK).url(f"/d/{other}")
-            made.link(link.keep_time(True).include_vars(True))
+            builder.link(link.keep_time(True).include_vars(True))
     runbooks = (
         builders.DashboardLink("Runbooks").type(models.DashboardLinkType.LINK).url(f"{DEFAULT_RUNBOOKS_URL}/README.md")
     )
-    made.link(runbooks.target_blank(True))
-    made.annotation(_experiments())
-    document = json.loads(JSONEncoder(sort_keys=True).encode(made.build()))
-    document["annotations"]["list"][0] |= _MARKS
-    document["panels"] = _placed(rows)
+    builder.link(runbooks.target_blank(True))
+    builder.annotation(_experiments())
+    document = json.loads(JSONEncoder(sort_keys=True).encode(builder.build()))
+    document["annotations"]["list"][0] |= _ANNOTATION_EXTRAS
+    document["panels"] = _lay_out(rows)
     return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
 
-def _placed(rows: Sequence[Row]) -> list[dict[str, Any]]:
-    """The panels with positions, each row under the one before. A closed row holds its panels, as Grafana wants it."""
-    placed: list[dict[str, Any]] = []
+def _lay_out(rows: Sequence[Row]) -> list[dict[str, Any]]:
+    """Lay out the rows from top to bottom. Grafana expects a collapsed row to contain its panels."""
+    panels: list[dict[str, Any]] = []
     top = 0
-    number = 0
+    panel_id = 0
     for row in rows:
-        number += 1
-        heading = {"type": "row", "id": number, "title": row.title, "collapsed": not row.open, "panels": []}
+        panel_id += 1
+        heading = {"type": "row", "id": panel_id, "title": row.title, "collapsed": not row.open, "panels": []}
         heading["gridPos"] = {"x": 0, "y": top, "w": COLUMNS, "h": 1}
-        placed.append(heading)
+        panels.append(heading)
         top += 1
-        inside: list[dict[str, Any]] = []
+        row_panels: list[dict[str, Any]] = []
         left = 0
         height = 0
         for panel in row.panels:
@@ -67,61 +67,64 @@ def _placed(rows: Sequence[Row]) -> list[dict[str, Any]]:
                 top = top + height
                 left = 0
                 height = 0
-            number += 1
-            inside.append(_drawn(panel, number, left, top))
+            panel_id += 1
+            row_panels.append(_panel_json(panel, panel_id, left, top))
             left = left + panel.width
             height = max(height, panel.height)
         top += height
         if row.open:
-            placed += inside
+            panels += row_panels
         else:
-            heading["panels"] = inside
-    return placed
+            heading["panels"] = row_panels
+    return panels
 
 
-def _drawn(panel: Panel, number: int, left: int, top: int) -> dict[str, Any]:
+def _panel_json(panel: Panel, panel_id: int, left: int, top: int) -> dict[str, Any]:
     position = models.GridPos(x=left, y=top, w=panel.width, h=panel.height)
-    document: dict[str, Any] = json.loads(JSONEncoder().encode(panel.builder.id(number).grid_pos(position).build()))
+    document: dict[str, Any] = json.loads(JSONEncoder().encode(panel.builder.id(panel_id).grid_pos(position).build()))
     return document
 
 
 def _source() -> builders.DatasourceVariable:
-    ours = models.VariableOption(text="raftchaos", value="raftchaos-prometheus")  # as grafana/provisioning names it
-    return builders.DatasourceVariable("datasource").label("Data source").type("prometheus").current(ours)
+    # This is the data source in grafana/provisioning.
+    default = models.VariableOption(text="raftchaos", value="raftchaos-prometheus")
+    return builders.DatasourceVariable("datasource").label("Data source").type("prometheus").current(default)
 
 
 def _scope() -> tuple[builders.QueryVariable, ...]:
-    """Which scrape jobs and which peers."""
+    """Return the variables that select scrape jobs and peers."""
     return (
-        _queried("job", "Job", "label_values(raftchaos_build_info, job)"),
-        _queried("instance", "Instance", 'label_values(raftchaos_build_info{job=~"$job"}, instance)'),
+        _query_variable("job", "Job", "label_values(raftchaos_build_info, job)"),
+        _query_variable("instance", "Instance", 'label_values(raftchaos_build_info{job=~"$job"}, instance)'),
     )
 
 
-def _queried(name: str, label: str, query: str) -> builders.QueryVariable:
-    made = builders.QueryVariable(name).label(label).datasource(SOURCE).query(query).multi(True).include_all(True)
-    made.all_value(".+").refresh(models.VariableRefresh.ON_TIME_RANGE_CHANGED)
-    return made.sort(models.VariableSort.ALPHABETICAL_ASC).current(models.VariableOption(text="All", value="$__all"))
+def _query_variable(name: str, label: str, query: str) -> builders.QueryVariable:
+    builder = builders.QueryVariable(name).label(label).datasource(SOURCE).query(query).multi(True).include_all(True)
+    builder.all_value(".+").refresh(models.VariableRefresh.ON_TIME_RANGE_CHANGED)
+    return builder.sort(models.VariableSort.ALPHABETICAL_ASC).current(models.VariableOption(text="All", value="$__all"))
 
 
 def _node() -> builders.QueryVariable:
-    return _queried("node", "Node", f"label_values(raftchaos_node_status{{{SCOPE}}}, node)")
+    return _query_variable("node", "Node", f"label_values(raftchaos_node_status{{{SCOPE}}}, node)")
 
 
 def _task() -> builders.QueryVariable:
-    return _queried("task", "Task", f"label_values(raftchaos_task_status{{{SCOPE}}}, task)")
+    return _query_variable("task", "Task", f"label_values(raftchaos_task_status{{{SCOPE}}}, task)")
 
 
-_QUERIED = {"node": _node, "task": _task}
+_OPTIONAL_VARIABLES = {"node": _node, "task": _task}
 
 
-_MARKS: Final = {"titleFormat": "{{task}}", "step": "20s"}
-"""What Grafana's data source reads of an annotation, and its builder does not know: without these the marks have no
-names, and an experiment of less than a minute has no mark."""
+_ANNOTATION_EXTRAS: Final = {"titleFormat": "{{task}}", "step": "20s"}
+"""Annotation settings that Grafana's data source reads but the SDK's builder lacks.
+
+Without them, annotations have no titles, and experiments shorter than a minute are not marked.
+"""
 
 
 def _experiments() -> builders.AnnotationQuery:
-    """Marks the time in which each task ran."""
+    """Return the annotation that marks when each task ran."""
     running = f"{cluster('raftchaos_task_status', status='running')} == 1"
-    made = builders.AnnotationQuery().name("Experiments").datasource(SOURCE).enable(True).icon_color("orange")
-    return made.expr(running)
+    builder = builders.AnnotationQuery().name("Experiments").datasource(SOURCE).enable(True).icon_color("orange")
+    return builder.expr(running)

@@ -1,10 +1,10 @@
-"""The experiments: their progress, what they touched, and whether every fault was reverted."""
+"""The orchestration dashboard: the progress of experiments, their effects, and the reverting of faults."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from grafana.source.panels import BAD_IF_ANY, GREEN, RED, YELLOW, Row, bars, cells, heat, lines, number
+from grafana.source.panels import BAD_IF_ANY, GREEN, RED, YELLOW, Row, bars, heatmap_panel, lines, number, table_panel
 from grafana.source.queries import (
     Query,
     cluster,
@@ -12,11 +12,11 @@ from grafana.source.queries import (
     cluster_increase,
     growth,
     increase,
-    of,
-    of_faults,
+    increase_by_fault,
     or_none,
     quantile,
     rate,
+    selector,
 )
 from grafana.source.words import RESULTS, STEPS
 
@@ -35,18 +35,18 @@ _NOW: Final = Row(
         number(
             "Orphaned faults",
             "Is any fault active without a lease?",
-            Query(f"sum({of('raftchaos_orphaned_faults')})"),
+            Query(f"sum({selector('raftchaos_orphaned_faults')})"),
             thresholds=BAD_IF_ANY,
         ),
         number(
             "Fault mismatches",
             "Is a fault active that should not be, or the reverse?",
-            Query(f"sum({of('raftchaos_fault_mismatches', kind='~missing|leftOver')})"),
+            Query(f"sum({selector('raftchaos_fault_mismatches', kind='~missing|leftOver')})"),
             thresholds=BAD_IF_ANY,
         ),
         number(
             "Failed reverts",
-            "Did reverting a fault fail in the shown time?",
+            "Did reverting a fault fail in the selected time range?",
             Query(f"sum({increase('raftchaos_revert_failures_total')})"),
             thresholds=BAD_IF_ANY,
         ),
@@ -60,7 +60,7 @@ _NOW: Final = Row(
         number(
             "Oldest lease",
             "How old is the oldest lease of a peer?",
-            Query(f"max({of('raftchaos_lease_age_seconds')} >= 0)"),
+            Query(f"max({selector('raftchaos_lease_age_seconds')} >= 0)"),
             unit="s",
             thresholds=((None, GREEN), (2, YELLOW), (5, RED)),
         ),
@@ -70,7 +70,7 @@ _NOW: Final = Row(
             Query(f"max by (task) ({cluster('raftchaos_orchestration_progress', task='~$task')})", "{{task}}"),
             unit="percentunit",
         ),
-        cells(
+        table_panel(
             "Running tasks",
             "Which step and iteration is each task in, and how long has it been running?",
             Query(
@@ -85,7 +85,7 @@ _NOW: Final = Row(
             ),
             Query(
                 f"max by (task) ({cluster('raftchaos_orchestration_duration_seconds', task='~$task')})"
-                f" and on (task) {of('raftchaos_orchestration_step')}",
+                f" and on (task) {selector('raftchaos_orchestration_step')}",
                 instant=True,
                 format="table",
             ),
@@ -117,7 +117,7 @@ _STEPS: Final = Row(
             Query(quantile(0.95, "raftchaos_step_duration_seconds", "result"), "{{result}} p95"),
             unit="s",
         ),
-        heat(
+        heatmap_panel(
             "Duration of all steps",
             "Do some steps take much longer than others?",
             Query(f"sum by (le) ({rate('raftchaos_step_duration_seconds_bucket')})", "{{le}}", format="heatmap"),
@@ -159,36 +159,36 @@ _FAULTS: Final = Row(
         lines(
             "Active faults",
             "When was each fault active?",
-            Query(f"sum by (fault) ({of('raftchaos_active_faults')}) > 0", "{{fault}}"),
+            Query(f"sum by (fault) ({selector('raftchaos_active_faults')}) > 0", "{{fault}}"),
             stacked=True,
         ),
         bars(
             "Effect of each fault",
-            "How many requests, connections, packets, processes or bytes did the ended faults touch?",
-            Query(of_faults("raftchaos_fault_effect_total"), "{{fault}}", instant=True),
+            "How many requests, connections, packets, processes or bytes did the finished faults affect?",
+            Query(increase_by_fault("raftchaos_fault_effect_total"), "{{fault}}", instant=True),
             width=12,
         ),
         lines(
             "Expected and observed faults",
             "Do the machines agree with the undo journals?",
-            Query(f"sum({of('raftchaos_wanted_faults')})", "wanted"),
-            Query(f"sum({of('raftchaos_observed_faults')})", "observed"),
+            Query(f"sum({selector('raftchaos_wanted_faults')})", "wanted"),
+            Query(f"sum({selector('raftchaos_observed_faults')})", "observed"),
         ),
         lines(
             "Mismatches by kind",
             "Is a fault missing, left over, or unreadable?",
-            Query(f"sum by (kind) ({of('raftchaos_fault_mismatches')})", "{{kind}}"),
+            Query(f"sum by (kind) ({selector('raftchaos_fault_mismatches')})", "{{kind}}"),
         ),
         lines(
             "Nodes with faults and their limit",
-            "Is the blast radius kept?",
+            "Does the blast radius stay within its limit?",
             Query(cluster("raftchaos_blast_radius_nodes"), "{{job}} under faults"),
             Query(cluster("raftchaos_blast_radius_limit_nodes"), "{{job}} bound"),
         ),
         lines(
             "Lease age of each peer",
             "Which peer is about to lose its lease, and with it its faults?",
-            Query(f"max by (instance) ({of('raftchaos_lease_age_seconds')} >= 0)", "{{instance}}"),
+            Query(f"max by (instance) ({selector('raftchaos_lease_age_seconds')} >= 0)", "{{instance}}"),
             unit="s",
         ),
         lines(
@@ -213,7 +213,7 @@ _FAULTS: Final = Row(
         ),
         bars(
             "Injections",
-            "Which faults were injected in the shown time?",
+            "Which faults were injected in the selected time range?",
             Query(f"sum by (fault) ({increase('raftchaos_fault_injections_total')}) > 0", "{{fault}}", instant=True),
             width=12,
         ),

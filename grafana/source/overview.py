@@ -1,4 +1,4 @@
-"""Is it safe to start an experiment now?"""
+"""The overview dashboard, which shows whether it is safe to start an experiment."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from grafana.source.panels import (
     YELLOW,
     Row,
     bars,
-    cells,
     lines,
     number,
     states,
+    table_panel,
 )
-from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, of, rate
+from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, rate, selector
 from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 
@@ -30,14 +30,15 @@ VARIABLES: Final = ("node",)
 
 _SAFE: Final = " * ".join(
     (
-        f"(sum by (job) ({of('raftchaos_is_leader')}) == bool 1)",
-        f"(min by (job) ({of('raftchaos_raft_quorum')}) == bool 1)",
-        f"(max by (job) ({of('raftchaos_halted')}) == bool 0)",
+        f"(sum by (job) ({selector('raftchaos_is_leader')}) == bool 1)",
+        f"(min by (job) ({selector('raftchaos_raft_quorum')}) == bool 1)",
+        f"(max by (job) ({selector('raftchaos_halted')}) == bool 0)",
         f"(sum by (job) ({cluster('raftchaos_node_status', status='failed')}) == bool 0)",
-        f"(sum by (job) ({of('raftchaos_orphaned_faults')}) == bool 0)",
-        f"(sum by (job) ({of('raftchaos_active_faults')}) == bool 0)",
-        # NaN, without requests, is not below it
-        f"(max by (job) ({of('raftchaos_health_score', component='total')} < bool {MIN_HEALTHY_SCORE}) == bool 0)",
+        f"(sum by (job) ({selector('raftchaos_orphaned_faults')}) == bool 0)",
+        f"(sum by (job) ({selector('raftchaos_active_faults')}) == bool 0)",
+        # Without requests the score is NaN, which does not count as below the limit.
+        f"(max by (job) ({selector('raftchaos_health_score', component='total')}"
+        f" < bool {MIN_HEALTHY_SCORE}) == bool 0)",
     )
 )
 
@@ -55,33 +56,33 @@ ROWS: Final = (
             ),
             number(
                 "Halted",
-                "Is a halt in force?",
-                Query(f"max({of('raftchaos_halted')})"),
+                "Is the cluster halted?",
+                Query(f"max({selector('raftchaos_halted')})"),
                 thresholds=BAD_IF_ANY,
                 texts=YES_IS_BAD,
             ),
             number(
                 "Voters to spare",
                 "How many more voters may fail before the cluster loses its quorum?",
-                Query(f"min(max by (job) ({of('raftchaos_raft_quorum_margin')}))"),
+                Query(f"min(max by (job) ({selector('raftchaos_raft_quorum_margin')}))"),
                 thresholds=((None, RED), (1, GREEN)),
             ),
             number(
                 "Active faults",
                 "Is any fault active right now?",
-                Query(f"sum({of('raftchaos_active_faults')})"),
+                Query(f"sum({selector('raftchaos_active_faults')})"),
                 thresholds=((None, GREEN), (1, YELLOW)),
             ),
             number(
                 "Faults without a lease",
                 "Is any fault active that no experiment controls?",
-                Query(f"sum({of('raftchaos_orphaned_faults')})"),
+                Query(f"sum({selector('raftchaos_orphaned_faults')})"),
                 thresholds=BAD_IF_ANY,
             ),
             number(
                 "Worst health",
                 "What is the health of the least healthy peer (traffic and machine), from 0 to 100?",
-                Query(f"min({of('raftchaos_health_score', component='total')} >= 0)"),
+                Query(f"min({selector('raftchaos_health_score', component='total')} >= 0)"),
                 thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
             ),
         ),
@@ -107,7 +108,7 @@ ROWS: Final = (
             ),
             bars(
                 "Ended tasks",
-                "How did the experiments of the shown time end?",
+                "How did the experiments in the selected time range end?",
                 Query(
                     f"sum by (result) ({cluster_increase('raftchaos_task_completed_total')})",
                     "{{result}}",
@@ -118,7 +119,9 @@ ROWS: Final = (
             lines(
                 "Health of each peer",
                 "Which peer's traffic or machine has problems?",
-                Query(f"min by (instance) ({of('raftchaos_health_score', component='total')} >= 0)", "{{instance}}"),
+                Query(
+                    f"min by (instance) ({selector('raftchaos_health_score', component='total')} >= 0)", "{{instance}}"
+                ),
                 thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
                 width=16,
             ),
@@ -143,7 +146,7 @@ ROWS: Final = (
             ),
             number(
                 "Audit lines lost",
-                "Does an audit trail lack lines that could not be written?",
+                "Could any lines not be written to an audit trail?",
                 Query(f"sum({increase('raftchaos_audit_lost_total')})"),
                 thresholds=BAD_IF_ANY,
                 height=8,
@@ -162,58 +165,58 @@ ROWS: Final = (
     Row(
         "Which peers are there, and are they healthy?",
         (
-            cells(
+            table_panel(
                 "Peers",
                 "Which peers are there, and which release do they run?",
-                Query(of("raftchaos_build_info"), instant=True, format="table"),
+                Query(selector("raftchaos_build_info"), instant=True, format="table"),
                 columns={"node": "node", "instance": "peer", "version": "release", "python": "Python"},
             ),
             states(
                 "Ready",
                 "Has each peer caught up, and does it know a leader?",
-                Query(f"min by (instance) ({of('raftchaos_ready')})", "{{instance}}"),
+                Query(f"min by (instance) ({selector('raftchaos_ready')})", "{{instance}}"),
                 texts=YES_IS_GOOD,
             ),
             number(
                 "Voters",
                 "How many peers vote?",
-                Query(f"max({of('raftchaos_raft_voters')})"),
+                Query(f"max({selector('raftchaos_raft_voters')})"),
             ),
             number(
                 "Reached voters",
                 "How many voters can the worst connected peer reach?",
-                Query(f"min({of('raftchaos_raft_voters_reachable')})"),
+                Query(f"min({selector('raftchaos_raft_voters_reachable')})"),
             ),
             number(
                 "Observers",
                 "How many peers receive the log without voting?",
-                Query(f"max({of('raftchaos_raft_observers')})"),
+                Query(f"max({selector('raftchaos_raft_observers')})"),
             ),
             number(
                 "Drained nodes",
-                "How many nodes take no new runs?",
+                "How many nodes accept no new runs?",
                 Query(f"sum({cluster('raftchaos_node_drained')})"),
                 thresholds=((None, GREEN), (1, YELLOW)),
             ),
             number(
                 "Insecure peers",
                 "Does a peer accept requests without certificate or token?",
-                Query(f"sum({of('raftchaos_insecure')})"),
+                Query(f"sum({selector('raftchaos_insecure')})"),
                 thresholds=BAD_IF_ANY,
             ),
             number(
                 "First certificate to expire",
                 "When does the first certificate of a peer expire?",
-                Query(f"min({of('raftchaos_certificate_end_seconds')} > 0) * 1000 or vector(0)"),
+                Query(f"min({selector('raftchaos_certificate_end_seconds')} > 0) * 1000 or vector(0)"),
                 unit="dateTimeFromNow",
                 texts={"0": ("no certificates", GREY)},
             ),
             lines(
                 "Log and commit index",
                 "Do the peers' logs grow at the same rate?",
-                Query(f"max by (instance) ({of('raftchaos_raft_log_index')})", "{{instance}} log"),
-                Query(f"max by (instance) ({of('raftchaos_raft_commit_index')})", "{{instance}} committed"),
-                Query(f"max by (instance) ({of('raftchaos_raft_applied_index')})", "{{instance}} applied"),
+                Query(f"max by (instance) ({selector('raftchaos_raft_log_index')})", "{{instance}} log"),
+                Query(f"max by (instance) ({selector('raftchaos_raft_commit_index')})", "{{instance}} committed"),
+                Query(f"max by (instance) ({selector('raftchaos_raft_applied_index')})", "{{instance}} applied"),
             ),
             lines(
                 "CPU of each process",
@@ -228,7 +231,7 @@ ROWS: Final = (
                 "Memory of each process",
                 "Does a peer's process use more and more memory?",
                 Query(
-                    f"sum by (instance, component) ({of('raftchaos_process_resident_memory_bytes')})",
+                    f"sum by (instance, component) ({selector('raftchaos_process_resident_memory_bytes')})",
                     "{{instance}} {{component}}",
                 ),
                 unit="bytes",
@@ -237,7 +240,7 @@ ROWS: Final = (
                 "Open descriptors",
                 "Does a peer's process leak file descriptors?",
                 Query(
-                    f"sum by (instance, component) ({of('raftchaos_process_open_fds')})",
+                    f"sum by (instance, component) ({selector('raftchaos_process_open_fds')})",
                     "{{instance}} {{component}}",
                 ),
             ),
@@ -254,7 +257,7 @@ ROWS: Final = (
                 "Uptime of each process",
                 "How long has each process been running?",
                 Query(
-                    f"time() - min by (instance, component) ({of('raftchaos_process_start_time_seconds')} > 0)",
+                    f"time() - min by (instance, component) ({selector('raftchaos_process_start_time_seconds')} > 0)",
                     "{{instance}} {{component}}",
                     instant=True,
                 ),

@@ -1,4 +1,4 @@
-"""PromQL as the panels write it, with the matchers that every selector of a dashboard carries."""
+"""Builders of the panels' PromQL expressions."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from typing import Final, Literal
 from raftchaos.telemetry.catalogue import BY_NAME
 
 SCOPE: Final = 'job=~"$job", instance=~"$instance"'
-"""The matchers of the variables `job` and `instance`; every selector has them, so that the variables filter all."""
+"""The matchers for the variables `job` and `instance`, which every selector includes."""
 
 RANGE: Final = "$__range"
-"""The shown time, as the window of an increase."""
+"""The dashboard's time range, for use as the window of an increase."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """One expression of a panel. `legend` names its series: text with `{{label}}`; `instant` asks for the newest
-    value only, as tables and bars do; `format` is that of Grafana's Prometheus data source.
+    """An expression of a panel.
+
+    `legend` names its series and may contain `{{label}}`. `instant` requests only the latest value, as tables and bars
+    do. `format` is the option of Grafana's Prometheus data source.
     """
 
     expression: str
@@ -26,87 +28,85 @@ class Query:
     format: Literal["time_series", "table", "heatmap"] = "time_series"
 
 
-def of(metric: str, /, **labels: str) -> str:
-    """The series of a metric in the scope of the dashboard's variables, and with these labels: a value that begins
-    with `~` is a pattern, one with `!` is excluded.
+def selector(metric: str, /, **labels: str) -> str:
+    """Return a selector for a metric with these labels, within the dashboard's variables.
+
+    A value that begins with `~` is a regular expression, and one that begins with `!` is excluded.
     """
     return f"{metric}{{{', '.join((SCOPE, *(_matcher(*label) for label in labels.items())))}}}"
 
 
 def cluster(metric: str, /, **labels: str) -> str:
-    """A metric that every peer exports with the same value (docs/metrics.md marks them): once for each scrape job, not
-    once a peer, whatever else its target is labelled with.
+    """Select a cluster-wide metric (see docs/metrics.md) once per scrape job instead of once per peer.
 
-    It takes the peers that have applied most of the log: one that is cut off still reports old values.
+    Only the peers with the highest applied index count, because a partitioned peer still reports old values.
     """
-    applied = of("raftchaos_raft_applied_index")
+    applied = selector("raftchaos_raft_applied_index")
     newest = f"{applied} == on (job) group_left () max by (job) ({applied})"
-    return _once(metric, f"{of(metric, **labels)} and on (job, instance) ({newest})")
+    return _once_per_job(metric, f"{selector(metric, **labels)} and on (job, instance) ({newest})")
 
 
 def rate(counter: str, /, **labels: str) -> str:
-    """Its increase a second. The window is Grafana's: at least four scrapes of the data source."""
-    return f"rate({of(counter, **labels)}[$__rate_interval])"
+    """Return the rate per second, over Grafana's window of at least four scrapes."""
+    return f"rate({selector(counter, **labels)}[$__rate_interval])"
 
 
 def increase(counter: str, /, **labels: str) -> str:
-    """How much it grew in the shown time."""
-    return f"increase({of(counter, **labels)}[{RANGE}])"
+    """Return the increase over the dashboard's time range."""
+    return f"increase({selector(counter, **labels)}[{RANGE}])"
 
 
 def rise(counter: str, /, **labels: str) -> str:
-    """How much it grew around each point of time."""
-    return f"increase({of(counter, **labels)}[$__rate_interval])"
+    """Return the increase over a short window at each point in time."""
+    return f"increase({selector(counter, **labels)}[$__rate_interval])"
 
 
 def growth(counter: str, /, **labels: str) -> str:
-    """The same for a count of events: a whole number."""
+    """Return `rise` rounded to a whole number, for counts of events."""
     return f"round({rise(counter, **labels)})"
 
 
 def or_none(expression: str, label: str) -> str:
-    """An expression that may have no series; then one of 0, with "none" as its label."""
+    """Fall back to a zero series with the label value "none" if the expression has no series."""
     return f'{expression} or label_replace(vector(0), "{label}", "none", "", "")'
 
 
 def cluster_increase(counter: str, /, **labels: str) -> str:
-    """How much a counter that every peer exports grew in the shown time, see `cluster`."""
-    return _once(counter, increase(counter, **labels))
+    """Return `increase` of a cluster-wide counter, once per scrape job."""
+    return _once_per_job(counter, increase(counter, **labels))
 
 
 def cluster_growth(counter: str, /, **labels: str) -> str:
-    """How much a counter that every peer exports grew around each point of time, see `cluster`."""
-    return _once(counter, growth(counter, **labels))
+    """Return `growth` of a cluster-wide counter, once per scrape job."""
+    return _once_per_job(counter, growth(counter, **labels))
 
 
-def known(expression: str) -> str:
-    """Without NaN, so that a panel without data says so, instead of showing an empty chart."""
+def without_nan(expression: str) -> str:
+    """Drop NaN values, so that a panel without data says so instead of showing an empty chart."""
     return f"({expression} > -Inf)"
 
 
 def quantile(share: float, histogram: str, by: str = "", **labels: str) -> str:
-    """A quantile of a histogram over all peers, split by the labels `by`."""
+    """Return a quantile of a histogram over all peers, grouped by the labels in `by`."""
     split = f"le, {by}" if by else "le"
-    return known(f"histogram_quantile({share}, sum by ({split}) ({rate(f'{histogram}_bucket', **labels)}))")
+    return without_nan(f"histogram_quantile({share}, sum by ({split}) ({rate(f'{histogram}_bucket', **labels)}))")
 
 
 def by_name(metric: str) -> str:
-    """A metric of each peer, with the peer's name as the label `node`."""
-    return f"{of(metric)} * on (job, instance) group_left (node) {of('raftchaos_build_info')}"
+    """Select a per-peer metric, and add the peer's name as the label `node`."""
+    return f"{selector(metric)} * on (job, instance) group_left (node) {selector('raftchaos_build_info')}"
 
 
-def of_faults(counter: str) -> str:
-    """How much a counter grew in the shown time, for each fault that was injected or touched something; 0 for one
-    that touched nothing.
-    """
-    seen = " + ".join(
+def increase_by_fault(counter: str) -> str:
+    """Return a counter's increase, including zero, for each fault that was injected or had an effect."""
+    activity = " + ".join(
         f"sum by (fault) ({increase(name)})"
         for name in ("raftchaos_fault_injections_total", "raftchaos_fault_effect_total")
     )
-    return f"sum by (fault) ({increase(counter)}) and ({seen} > 0)"
+    return f"sum by (fault) ({increase(counter)}) and ({activity} > 0)"
 
 
-def _once(metric: str, expression: str) -> str:
+def _once_per_job(metric: str, expression: str) -> str:
     return f"max by ({', '.join(('job', *BY_NAME[metric].labels))}) ({expression})"
 
 

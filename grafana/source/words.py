@@ -1,19 +1,19 @@
-"""Values of the metrics as a person reads them, with their colours."""
+"""Display texts and colors for the values of metrics."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from grafana.source.panels import BLUE, GREEN, GREY, RED, YELLOW
-from grafana.source.queries import of
+from grafana.source.queries import selector
 
-Words = dict[str, tuple[str, str]]
+ValueTexts = dict[str, tuple[str, str]]
 
-YES_IS_GOOD: Final[Words] = {"0": ("no", RED), "1": ("yes", GREEN)}
-YES_IS_BAD: Final[Words] = {"0": ("no", GREEN), "1": ("yes", RED)}
-LEADS: Final[Words] = {"0": ("follows", GREY), "1": ("leads", GREEN)}
-NODE: Final[Words] = {"1": ("active", GREEN), "2": ("degraded", YELLOW), "3": ("failed", RED)}
-TASK: Final[Words] = {
+YES_IS_GOOD: Final[ValueTexts] = {"0": ("no", RED), "1": ("yes", GREEN)}
+YES_IS_BAD: Final[ValueTexts] = {"0": ("no", GREEN), "1": ("yes", RED)}
+LEADS: Final[ValueTexts] = {"0": ("follows", GREY), "1": ("leads", GREEN)}
+NODE: Final[ValueTexts] = {"1": ("active", GREEN), "2": ("degraded", YELLOW), "3": ("failed", RED)}
+TASK: Final[ValueTexts] = {
     "1": ("awaitingApproval", GREY),
     "2": ("pending", GREY),
     "3": ("running", BLUE),
@@ -44,23 +44,23 @@ STATUSES: Final = {text: color for texts in (NODE, TASK) for text, color in text
 """The colours of the statuses of nodes and tasks."""
 
 STEPS: Final = {"waiting": GREY, "running": BLUE, "succeeded": GREEN, "failed": RED, "skipped": YELLOW}
-ANSWERS: Final = {"1xx": GREY, "2xx": GREEN, "3xx": BLUE, "4xx": YELLOW, "5xx": RED, "broken": "dark-red"}
+HTTP_STATUSES: Final = {"1xx": GREY, "2xx": GREEN, "3xx": BLUE, "4xx": YELLOW, "5xx": RED, "broken": "dark-red"}
 
 
-def one_of(metric: str, label: str, texts: Words, key: str, **labels: str) -> str:
-    """An enum gauge (0 or 1 for each state) as one number for each `key`: that of the state in `texts`.
+def state_number(metric: str, label: str, texts: ValueTexts, key: str, **labels: str) -> str:
+    """Convert an enum gauge (0 or 1 per state) into the state's number in `texts`, for each `key`.
 
-    If peers differ for a moment, the largest: the later or worse state.
+    If peers briefly disagree, the largest number wins, which is the later or worse state.
     """
-    weighed = (f"{number} * {of(metric, **{label: name}, **labels)}" for number, (name, _) in texts.items())
-    return f"max by ({key}) ({' or '.join(weighed)})"
+    terms = (f"{number} * {selector(metric, **{label: name}, **labels)}" for number, (name, _) in texts.items())
+    return f"max by ({key}) ({' or '.join(terms)})"
 
 
 def node_states() -> str:
-    """The status of each node, see NODE."""
-    return one_of("raftchaos_node_status", "status", NODE, "node", node="~$node")
+    """Return the query for each node's status, numbered as in `NODE`."""
+    return state_number("raftchaos_node_status", "status", NODE, "node", node="~$node")
 
 
 def task_states() -> str:
-    """The status of each task, see TASK."""
-    return one_of("raftchaos_task_status", "status", TASK, "task", task="~$task")
+    """Return the query for each task's status, numbered as in `TASK`."""
+    return state_number("raftchaos_task_status", "status", TASK, "task", task="~$task")
