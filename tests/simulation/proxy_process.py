@@ -177,16 +177,16 @@ class ProxyLink:
             await asyncio.wait([response], timeout=0.1)
         return response.result()
 
-    async def inject(self, wanted: FaultSpec) -> None:
+    async def inject(self, fault: FaultSpec) -> None:
         """Inject a fault into a proxy. It stays desired until it is reverted, even if this call fails."""
-        run = wanted.key
-        proxy = wanted.proxy
-        self._wanted[run] = (wanted.fault, proxy)
-        self._lease_end = max(self._lease_end, wanted.lease_end)
+        run = fault.key
+        proxy = fault.proxy
+        self._wanted[run] = (fault.fault, proxy)
+        self._lease_end = max(self._lease_end, fault.lease_end)
         effect = self._machine.prepared(run, f"proxy:{proxy}", "proxy")
 
         def put(process: ProxyProcess) -> bool:
-            is_active = process.put(run, wanted.fault, proxy, wanted.lease_end)
+            is_active = process.put(run, fault.fault, proxy, fault.lease_end)
             if is_active:
                 self._machine.began(effect)
             return is_active
