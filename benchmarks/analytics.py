@@ -1,8 +1,8 @@
-"""What analytics finds and how often it is wrong, on data whose truth is known.
+"""Benchmarks of the analytics' accuracy on data with a known ground truth.
 
     python benchmarks/analytics.py PART [OPTION…]
 
-Each part has a module in `analytics_parts` that says what it measures; `PART --help` lists its options.
+Each part is a module in `analytics_parts` that describes what it measures. `PART --help` lists its options.
 """
 
 from __future__ import annotations

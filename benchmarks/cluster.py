@@ -1,14 +1,15 @@
-"""Figures of a cluster of three real peers on loopback, with a three-member etcd beside it where that is installed.
+"""Benchmark a cluster of three real peers on loopback, next to a three-member etcd if it is installed.
 
     python benchmarks/cluster.py [--rounds 3] [--seconds 4] [--kills 20]
 
-Commits, in turns, at 1 and 64 in flight: `POST /api/v1/nodes/NAME/undrain` at the leader, one command through the Raft
-log that is applied before it is answered; the log alone, without HTTP; and a put to etcd's leader by gRPC, which is its
-own protocol, and by its JSON gateway. Both sync every write, to the same disk.
-`server_us` is the CPU time of all members for one write: unlike everything else it
-hardly depends on what else the machine does. All this is measured with --insecure, since etcd speaks plainly, too.
-Then what TLS between the peers costs a commit and the replacement of a killed leader (`secure.py`), CPU and memory at
-rest, and the start of the command line.
+Commits are measured in alternation, with 1 and 64 in flight: `POST /api/v1/nodes/NAME/undrain` at the leader, which is
+one Raft command that is applied before the response; the log alone, without HTTP; and a put to etcd's leader, by its
+native gRPC and by its JSON gateway. Both systems sync every write to the same disk, and both run without TLS.
+`server_us` is the CPU time of all members per write. Unlike the other figures, it hardly depends on other load on the
+machine.
+
+It then measures the cost of TLS for a commit and a failover (`secure.py`), idle CPU and memory, and the startup time of
+the CLI.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ import psutil
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.consensus import ask, replicas
-from benchmarks.etcd import Etcd, etcd, found
+from benchmarks.etcd import Etcd, etcd, is_etcd_installed
 from benchmarks.load import Target, cpu, load
 from benchmarks.report import cell, machine, show, spread, table
 from benchmarks.secure import compare
@@ -42,88 +43,88 @@ Rounds = dict[str, list[dict[str, float]]]
 
 
 def processes(cluster: Cluster) -> list[psutil.Process]:
-    """The main processes of all peers."""
+    """Return the main processes of all peers."""
     return [psutil.Process(peer.pid) for peer in cluster.running()]
 
 
-def through_the_api(peer: PeerProcess) -> Target:
-    """A committed write."""
+def api_write_target(peer: PeerProcess) -> Target:
+    """Return the request for a committed write through this peer's API."""
     return Target(f"http://127.0.0.1:{peer.api}/api/v1/nodes/node-1/undrain", b"{}")
 
 
-def lone(options: argparse.Namespace) -> Rounds:
-    """The log alone."""
+def log_only_commits(options: argparse.Namespace) -> Rounds:
+    """Measure the Raft log alone, without HTTP."""
 
     async def measure() -> Rounds:
         async with replicas() as children:
             result: Rounds = {}
             for flight in FLIGHTS:
                 for _ in range(options.rounds):
-                    before = cpu(every := [psutil.Process(child.pid) for child in children.values()])
+                    before = cpu(members := [psutil.Process(child.pid) for child in children.values()])
                     figures = await ask(children["a"], do="write", flight=flight, seconds=options.seconds)
-                    took = (cpu(every) - before) / options.seconds
-                    figures["server_us"] = round(took / figures["per_second"] * 1e6)
+                    cores = (cpu(members) - before) / options.seconds
+                    figures["server_us"] = round(cores / figures["per_second"] * 1e6)
                     result.setdefault(f"raftchaos, the log alone, {flight}", []).append(figures)
             return result
 
     return asyncio.run(measure())
 
 
-def checked(etcd_: Etcd, target: Target, flight: int, seconds: int) -> dict[str, float]:
-    """A load on etcd. Raises SystemExit if it has not written what it answered: gRPC tells errors as HTTP 200."""
-    before = etcd_.written()
+def verified_etcd_load(etcd_: Etcd, target: Target, flight: int, seconds: int) -> dict[str, float]:
+    """Load etcd, and exit if it did not store every put. gRPC reports errors with HTTP status 200."""
+    before = etcd_.revision()
     figures = load(target, flight, seconds, etcd_.processes)
-    if etcd_.written() - before < figures["per_second"] * seconds:
+    if etcd_.revision() - before < figures["per_second"] * seconds:
         raise SystemExit(f"etcd answered {figures['per_second'] * seconds} puts and did not write them all")
     return figures
 
 
 def commits(options: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
-    """Everybody in turns."""
+    """Measure the commits of all systems in alternation."""
     result: Rounds = {}
     with contextlib.ExitStack() as stack:
         roots = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in range(2)]
         cluster = Cluster(roots[0], ("--insecure",))
         stack.callback(cluster.end)
         cluster.start(3)
-        ours = through_the_api(cluster.leader())
-        beside = stack.enter_context(etcd(roots[1])) if found() else None
+        ours = api_write_target(cluster.leader())
+        etcd_cluster = stack.enter_context(etcd(roots[1])) if is_etcd_installed() else None
         for flight in FLIGHTS:
             for _ in range(options.rounds):
                 figures = load(ours, flight, options.seconds, processes(cluster))
                 result.setdefault(f"raftchaos, HTTP API, {flight}", []).append(figures)
-                for name in ("grpc", "gateway") if beside is not None else ():
-                    figures = checked(beside, getattr(beside, name), flight, options.seconds)
+                for name in ("grpc", "gateway") if etcd_cluster is not None else ():
+                    figures = verified_etcd_load(etcd_cluster, getattr(etcd_cluster, name), flight, options.seconds)
                     result.setdefault(f"etcd, {name}, {flight}", []).append(figures)
-    result |= lone(options)
+    result |= log_only_commits(options)
     return {name: spread(rounds) for name, rounds in result.items()}
 
 
 def usage(peer: PeerProcess) -> dict[str, dict[str, float]]:
-    """CPU seconds and resident MiB of each process of a peer."""
-    found = {}
+    """Return the CPU seconds and resident MiB of each process of a peer."""
+    usage_by_kind = {}
     for process in [psutil.Process(peer.pid), *peer.children()]:
-        words = " ".join(process.cmdline())
-        kind = "proxy" if "raftchaos.proxy" in words else "reaper" if "reaper" in words else "main"
+        command_line = " ".join(process.cmdline())
+        kind = "proxy" if "raftchaos.proxy" in command_line else "reaper" if "reaper" in command_line else "main"
         if kind == "main" and process.pid != peer.pid:
-            continue  # the analyst: it starts with the first traffic or question
+            continue  # This is the analyst, which starts only with the first traffic or query.
         times = process.cpu_times()
-        found[kind] = {"cpu": times.user + times.system, "rss_mib": round(process.memory_info().rss / 2**20, 1)}
-    return found
+        usage_by_kind[kind] = {"cpu": times.user + times.system, "rss_mib": round(process.memory_info().rss / 2**20, 1)}
+    return usage_by_kind
 
 
 def idle(cluster: Cluster) -> dict[str, dict[str, dict[str, float]]]:
-    """Percent of one core and resident MiB of every process while nothing happens."""
+    """Return each idle process's CPU use, in percent of a core, and its resident MiB."""
     before = {peer.name: usage(peer) for peer in cluster.running()}
-    began = time.perf_counter()
+    started_at = time.perf_counter()
     time.sleep(IDLE_SECONDS)
-    passed = time.perf_counter() - began
+    elapsed = time.perf_counter() - started_at
     result = {}
     for peer in cluster.running():
         after = usage(peer)
         result[peer.name + (" (leader)" if peer is cluster.leader() else "")] = {
             kind: {
-                "cpu_percent": round((after[kind]["cpu"] - before[peer.name][kind]["cpu"]) / passed * 100, 2),
+                "cpu_percent": round((after[kind]["cpu"] - before[peer.name][kind]["cpu"]) / elapsed * 100, 2),
                 "rss_mib": after[kind]["rss_mib"],
             }
             for kind in after
@@ -132,14 +133,14 @@ def idle(cluster: Cluster) -> dict[str, dict[str, dict[str, float]]]:
 
 
 def help_seconds() -> dict[str, float]:
-    """Wall seconds of `raftchaos --help` as a process of its own, and of an empty Python."""
+    """Return the wall seconds of `raftchaos --help` and of an empty Python program."""
     result = {}
-    for name, words in (("help", ["-m", "raftchaos.cli.main", "--help"]), ("python", ["-c", "pass"])):
+    for name, arguments in (("help", ["-m", "raftchaos.cli.main", "--help"]), ("python", ["-c", "pass"])):
         times = []
         for _ in range(7):
-            began = time.perf_counter()
-            subprocess.run([sys.executable, *words], check=True, capture_output=True)
-            times.append(time.perf_counter() - began)
+            started_at = time.perf_counter()
+            subprocess.run([sys.executable, *arguments], check=True, capture_output=True)
+            times.append(time.perf_counter() - started_at)
         result[name] = round(statistics.median(times), 3)
     return result
 
@@ -163,8 +164,8 @@ def main() -> None:
     result |= {"cli": help_seconds(), "after": machine()}
     columns = ("per_second", "p50_ms", "p99_ms", "server_us", "client_cores")
     rows = [
-        (name, *(cell(each[column]) if column in each else "" for column in columns))
-        for name, each in result["commits"].items()
+        (name, *(cell(figures[column]) if column in figures else "" for column in columns))
+        for name, figures in result["commits"].items()
     ]
     show(result, table(("who, in flight", *columns), rows) + "\n\n" + tls_rows(result["tls"]))
 

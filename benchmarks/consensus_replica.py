@@ -1,4 +1,4 @@
-"""One replica as a process, for `consensus.py`. It reads a request from each line of stdin and answers in JSON.
+"""A replica as a process, for `consensus.py`. It reads a request from each line of stdin and answers in JSON.
 
 It uses only the public interface of `Replica`, so it also runs on the code of another checkout that is in PYTHONPATH.
 """

@@ -1,11 +1,11 @@
-"""How long the console takes until it shows a large cluster.
+"""Measure how long the console takes to show a large cluster.
 
     python benchmarks/console.py [--nodes N] [--tasks N] [--running N] [--rounds N]
 
-The API of one peer, whose state was made by the real commands, and Chromium on the same machine. The time runs from the
-request for the page until all nodes and the newest tasks are on it; with an empty cache, and with the page in the
-cache, where the browser asks only whether that is still good. `peer` is the CPU time for all answers to one such
-view. As root, both get the cores before other work.
+Chromium loads the console from one peer's API on the same machine. The peer's state is built with the real commands.
+The time runs from the request for the page until it shows all nodes and the newest tasks, both with an empty cache and
+with a cached page that the browser only revalidates. `peer` is the server's CPU time per page view. As root, both
+processes run with a higher priority.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.load import weigh
+from benchmarks.load import set_niceness
 from benchmarks.report import machine, quantiles, show, table
 from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
@@ -39,7 +39,7 @@ EXPERIMENT = {
         "steps": [{"name": "slow", "scenario": "latency", "durationSeconds": 10}],
     },
 }
-SEEN = """
+COMPLETION_OBSERVER_SCRIPT = """
 new MutationObserver(() => {
   const whole = document.querySelectorAll(".node").length === NODES && document.querySelector("tbody tr");
   if (whole) window.seen ??= performance.now();
@@ -47,26 +47,26 @@ new MutationObserver(() => {
 """
 
 
-def large(nodes: int, tasks: int, running: int) -> FakePeer:
-    """A peer that knows so many nodes, and tasks of which the last ones run on all nodes."""
+def large_peer(nodes: int, tasks: int, running: int) -> FakePeer:
+    """Return a peer with this many nodes and tasks. The last `running` tasks are running on all nodes."""
     log = SharedLog([f"node-{number}" for number in range(1, nodes + 1)])
-    wanted = parse_submission(EXPERIMENT, "benchmark")
+    orchestration = parse_submission(EXPERIMENT, "benchmark")
     for number in range(tasks):
-        log.append(commands.SubmitTask(f"slow-payments-{number}", wanted))
+        log.append(commands.SubmitTask(f"slow-payments-{number}", orchestration))
         driver = TaskDriver(log, f"slow-payments-{number}")
-        touched = log.nodes if number >= tasks - running else log.nodes[:3]
-        driver.plan(*touched)
-        for node in touched:
+        targets = log.nodes if number >= tasks - running else log.nodes[:3]
+        driver.plan(*targets)
+        for node in targets:
             driver.start(node)
         if number < tasks - running:
-            for node in touched:
+            for node in targets:
                 driver.end(node)
             driver.finish()
     return FakePeer(log, log.nodes[0])
 
 
 async def _open(browser: Browser, url: str) -> float:
-    """Seconds until everything is there."""
+    """Open the page and return the seconds until it is complete."""
     await browser.open("about:blank")
     await browser.open(url)
     await browser.until("window.seen")
@@ -74,27 +74,29 @@ async def _open(browser: Browser, url: str) -> float:
 
 
 async def measure(nodes: int, tasks: int, running: int, rounds: int) -> dict[str, list[float]]:
-    """Seconds of each round, with an empty cache and with a full one."""
-    peer = large(nodes, tasks, running)
+    """Return the seconds of each round, with an empty and with a full cache."""
+    peer = large_peer(nodes, tasks, running)
     server = ApiServer(peer, SystemClock())
     url = f"http://{await server.start('127.0.0.1', 0, ListenerPolicy(insecure=True))}/"
-    found: dict[str, list[float]] = {"empty cache": [], "full cache": []}
-    used = []
-    weigh(os.getpid(), -10)  # the browser inherits it
+    seconds_by_cache: dict[str, list[float]] = {"empty cache": [], "full cache": []}
+    cpu_seconds = []
+    set_niceness(os.getpid(), -10)  # the browser inherits it
     with tempfile.TemporaryDirectory() as folder:
         async with chromium(Path(folder)) as browser:
             await browser.open("about:blank")
             await browser.call("Network.enable")
-            await browser.call("Page.addScriptToEvaluateOnNewDocument", source=SEEN.replace("NODES", str(nodes)))
+            await browser.call(
+                "Page.addScriptToEvaluateOnNewDocument", source=COMPLETION_OBSERVER_SCRIPT.replace("NODES", str(nodes))
+            )
             for _ in range(rounds):
                 await browser.call("Network.clearBrowserCache")
-                for cache in found.values():
+                for cache in seconds_by_cache.values():
                     before = time.process_time()
                     cache.append(await _open(browser, url))
-                    used.append(time.process_time() - before)
+                    cpu_seconds.append(time.process_time() - before)
     peer.feed.close()
     await server.stop()
-    return {**found, "peer": used}
+    return {**seconds_by_cache, "peer": cpu_seconds}
 
 
 def main() -> None:
@@ -104,11 +106,11 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=1_000)
     parser.add_argument("--running", type=int, default=5)
     parser.add_argument("--rounds", type=int, default=20)
-    asked = parser.parse_args()
-    found = asyncio.run(measure(**vars(asked)))
-    figures = {name: quantiles(seconds, 0) for name, seconds in found.items()}
-    rows = [(name, *map(int, one.values())) for name, one in figures.items()]
-    show({**vars(asked), "first_view": figures, "machine": machine()}, table(("", "p50", "p90", "p99", "max"), rows))
+    options = parser.parse_args()
+    samples = asyncio.run(measure(**vars(options)))
+    figures = {name: quantiles(seconds, 0) for name, seconds in samples.items()}
+    rows = [(name, *map(int, summary.values())) for name, summary in figures.items()]
+    show({**vars(options), "first_view": figures, "machine": machine()}, table(("", "p50", "p90", "p99", "max"), rows))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""What a search for weak spots costs a proxy for each request, beside the same request under one matching fault.
+"""Measure a proxy's cost per request during an exploration, compared with one ordinary matching fault.
 
-Without sockets, so these are the microseconds of CPU that differ.
+No sockets are involved, so the figures are only the CPU microseconds that differ.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from raftchaos.proxy.faults.explore import Explore
 from raftchaos.proxy.stats.counters import ProxyCounters
 from raftchaos.records.record import to_plain
 
-_TIMES: Final = 300
+_REPETITIONS: Final = 300
 _ROUNDS: Final = 40
 _HEAD: Final = (
     b"GET /api/stock/17 HTTP/1.1\r\nHost: stock.shop.svc:8080\r\nUser-Agent: python-httpx/0.27.0\r\nAccept: */*\r\n"
@@ -38,66 +38,67 @@ _RESPONSE: Final = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConten
 _DOWN: Final = Candidate("stock", "down", "http_error", {"statusCode": 503})
 _SLOW: Final = Candidate("stock", "slow", "latency", {"latencyMs": 1.0})
 _MARKS: Final = Candidate("shop", "", "http_modify", {"direction": "upstream", "setHeaders": {"baggage": "a=b"}})
-_DEAL: Final = Assignment(
-    (EndpointAssignment("GET /api/stock/{id}", 1.0, tuple(TrialToken(n, (0, 5)) for n in range(_TIMES))),)
+_ASSIGNMENT: Final = Assignment(
+    (EndpointAssignment("GET /api/stock/{id}", 1.0, tuple(TrialToken(n, (0, 5)) for n in range(_REPETITIONS))),)
 )
 
 Case = Callable[[], Sequence[TrafficFault]]
 
 
-def _explore(proxy: str, deal: Assignment | None = None) -> Case:
-    def made() -> Sequence[TrafficFault]:
+def _explore(proxy: str, assignment: Assignment | None = None) -> Case:
+    def make_faults() -> Sequence[TrafficFault]:
         exploration = Exploration("shop", (_DOWN, _SLOW), customers_share=1.0)
         fault = Explore.from_parameters({"exploration": to_plain(exploration)}, 1)
         fault.bind_to_proxy(ProxySpec(proxy, "127.0.0.1:1", "127.0.0.1:2"))
-        fault.exchange(deal, 1.0, 1e6)
+        fault.exchange(assignment, 1.0, 1e6)
         return fault.active_parts(1.0)
 
-    return made
+    return make_faults
 
 
 def _matching(candidate: Candidate, *, hits: bool) -> list[Case]:
-    """By a header, as one would inject faults into marked requests by hand, and by the cheaper path."""
-    wanted = ["*" if hits else "*other*"]
+    """Return ordinary faults that match by header, as for hand-marked requests, and by path, which is cheaper."""
+    patterns = ["*" if hits else "*other*"]
 
-    def made(match: dict[str, Any]) -> Sequence[TrafficFault]:
+    def make_faults(match: dict[str, Any]) -> Sequence[TrafficFault]:
         return [FAULTS[candidate.type].from_parameters({**candidate.parameters, "match": match}, 1)]
 
-    return [partial(made, {"header": {"baggage": wanted}}), partial(made, {"path": wanted})]
+    return [partial(make_faults, {"header": {"baggage": patterns}}), partial(make_faults, {"path": patterns})]
 
 
 CASES: Final[dict[str, tuple[Case, list[Case], tuple[int, ...] | None]]] = {
-    "entry, with a ticket": (_explore("shop", _DEAL), _matching(_MARKS, hits=True), None),
+    "entry, with a ticket": (_explore("shop", _ASSIGNMENT), _matching(_MARKS, hits=True), None),
     "entry, without": (_explore("shop"), _matching(_MARKS, hits=False), None),
     "behind it, an error": (_explore("stock"), _matching(_DOWN, hits=True), (0, 5)),
     "behind it, a delay": (_explore("stock"), _matching(_SLOW, hits=True), (1, 5)),
     "behind it, a ticket for others": (_explore("stock"), _matching(_DOWN, hits=False), (4, 5)),
     "behind it, no ticket": (_explore("stock"), _matching(_DOWN, hits=False), None),
 }
-"""The search, the faults to compare it with, and the faults of the requests' tickets."""
+"""For each case: the exploration, the faults to compare it with, and the faults in the trial tokens."""
 
 
 def microseconds(faults: Sequence[TrafficFault], requests: Sequence[bytes]) -> float:
-    """CPU time of one request with its response."""
+    """Return the CPU microseconds for one request and its response."""
     engine = Engine(ProxyCounters(), BufferBudget())
     now = 1.0
     engine.on_open(faults, now)
-    began = time.process_time()
+    started_at = time.process_time()
     for request in requests:
-        sent = engine.on_data(UPSTREAM, request, now)[0]
-        assert type(sent) is Send
-        if sent.direction == UPSTREAM and type(engine.on_data(DOWNSTREAM, _RESPONSE, now)[0]) is not Send:
+        command = engine.on_data(UPSTREAM, request, now)[0]
+        assert type(command) is Send
+        if command.direction == UPSTREAM and type(engine.on_data(DOWNSTREAM, _RESPONSE, now)[0]) is not Send:
             now += 0.002
             engine.on_wake(now)
-    return (time.process_time() - began) / len(requests) * 1e6
+    return (time.process_time() - started_at) / len(requests) * 1e6
 
 
 def main() -> None:
-    """Print the least of several rounds, which take turns."""
-    member = TrialHeaderCodec("baggage", 1)
-    for name, (search, faults, drawn) in CASES.items():
+    """Print the minimum of several alternating rounds."""
+    codec = TrialHeaderCodec("baggage", 1)
+    for name, (search, faults, token_faults) in CASES.items():
         members = (
-            b"" if drawn is None else b"," + member.encode_token(TrialToken(number, drawn)) for number in range(_TIMES)
+            b"" if token_faults is None else b"," + codec.encode_token(TrialToken(number, token_faults))
+            for number in range(_REPETITIONS)
         )
         requests = [_HEAD % pair for pair in enumerate(members)]
         rounds = [[microseconds(case(), requests) for case in (search, *faults)] for _ in range(_ROUNDS)]

@@ -1,4 +1,4 @@
-"""Three members of etcd on loopback, to stand beside."""
+"""A three-member etcd cluster on loopback, as a baseline for comparison."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from raftchaos.subprocesses.local_peer import free_port
 READY_SECONDS = 30
 KEY = b"node-1"
 VALUE = b"x" * 50
-"""About what a command of raftchaos takes in its log."""
+"""A value of about the size of a raftchaos command in the log."""
 
 
 class Etcd:
-    """A running cluster: how to write to its leader, and its processes."""
+    """A running cluster: its processes, and the requests that write to its leader."""
 
     def __init__(self, leader: int, processes: list[subprocess.Popen[bytes]]) -> None:
         body = json.dumps({"key": base64.b64encode(KEY).decode(), "value": base64.b64encode(VALUE).decode()})
@@ -33,28 +33,28 @@ class Etcd:
         self.grpc = Target(
             f"http://127.0.0.1:{leader}/etcdserverpb.KV/Put", b"\0" + len(message).to_bytes(4, "big") + message, True
         )
-        self.processes = [psutil.Process(each.pid) for each in processes]
+        self.processes = [psutil.Process(process.pid) for process in processes]
         self._leader = leader
 
-    def written(self) -> int:
-        """How often anything was written so far."""
+    def revision(self) -> int:
+        """Return the number of writes so far, which is etcd's revision."""
         return int(_status(self._leader)["header"]["revision"])
 
 
-def found() -> bool:
-    """Whether etcd is installed."""
+def is_etcd_installed() -> bool:
+    """Return whether etcd is installed."""
     return shutil.which("etcd") is not None
 
 
 @contextlib.contextmanager
 def etcd(root: Path) -> Iterator[Etcd]:
-    """Three members with their data in that folder. They end with the context."""
+    """Run three members with their data in `root` for the duration of the context."""
     ports = [(free_port(), free_port()) for _ in range(3)]
     members = ",".join(f"m{n}=http://127.0.0.1:{peer}" for n, (_, peer) in enumerate(ports))
     processes = []
     try:
         for number, (client, peer) in enumerate(ports):
-            words = [
+            command = [
                 "etcd",
                 "--name",
                 f"m{number}",
@@ -75,7 +75,7 @@ def etcd(root: Path) -> Iterator[Etcd]:
                 "--initial-advertise-peer-urls",
                 f"http://127.0.0.1:{peer}",
             ]
-            processes.append(subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+            processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         yield Etcd(_leader([client for client, _ in ports]), processes)
     finally:
         for process in processes:
@@ -93,7 +93,7 @@ def _status(client: int) -> dict[str, dict[str, str]]:
 
 
 def _leader(clients: list[int]) -> int:
-    """The client port of the member that leads."""
+    """Wait for a leader and return its client port."""
     end = time.monotonic() + READY_SECONDS
     while time.monotonic() < end:
         for client in clients:

@@ -1,9 +1,9 @@
-"""Seconds from `raftchaos run` to the first fault: where no peer runs, and right after that, where its peer does.
+"""Measure the seconds from `raftchaos run` to the first fault, without and then with a running peer.
 
     python benchmarks/first_fault.py [--rounds 9]
 
-Each pair has a project and a data directory of its own, with an experiment that waits until its service is healthy, as
-`raftchaos init` writes it.
+Each pair of runs has its own project and data directory. The experiment waits until its service is healthy, like the
+one that `raftchaos init` writes.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ spec:
 
 
 def first_fault(folder: Path) -> tuple[float, str]:
-    """Seconds until it was active, and what the command said beside its answer."""
+    """Run the experiment, and return the seconds until its fault was active and the command's stderr."""
     home = {name: str(folder / name) for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME")}
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")} | home
-    began = time.time()
-    done = subprocess.run(
+    started_at = time.time()
+    process = subprocess.run(
         [sys.executable, "-m", "raftchaos.cli.main", "run", str(folder / "chaos"), "--wait", "-o", "json"],
         env=environment,
         capture_output=True,
@@ -56,28 +56,28 @@ def first_fault(folder: Path) -> tuple[float, str]:
         timeout=120,
         check=False,
     )
-    if done.returncode != 0:
-        raise SystemExit(done.stderr)
-    (task,) = json.loads(done.stdout)["tasks"]
-    return round(task["steps"][0]["runs"][0]["activeMs"] / 1000 - began, 2), done.stderr
+    if process.returncode != 0:
+        raise SystemExit(process.stderr)
+    (task,) = json.loads(process.stdout)["tasks"]
+    return round(task["steps"][0]["runs"][0]["activeMs"] / 1000 - started_at, 2), process.stderr
 
 
 def pair(upstream: Upstream) -> dict[str, float]:
-    """One without a peer, and one with that peer."""
+    """Measure one run that has to start a peer, and one that reuses it."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "chaos").mkdir()
         ports = {name: free_port() for name in ("api", "raft", "proxy")}
         (folder / "chaos" / "peer.yaml").write_text(PEER.format(**ports, service=upstream.port))
         (folder / "chaos" / "experiment.yaml").write_text(EXPERIMENT.format(**ports))
-        without, said = first_fault(folder)
-        peer = int(re.findall(r"kill (\d+)", said)[0])
+        without_peer, stderr = first_fault(folder)
+        peer = int(re.findall(r"kill (\d+)", stderr)[0])
         try:
-            there, _ = first_fault(folder)
+            with_peer, _ = first_fault(folder)
         finally:
             os.kill(peer, signal.SIGTERM)
             wait_until(lambda: not Path(f"/proc/{peer}").exists(), 30, "the peer has ended")
-    return {"no peer runs": without, "a peer runs": there, "difference": round(without - there, 2)}
+    return {"no peer runs": without_peer, "a peer runs": with_peer, "difference": round(without_peer - with_peer, 2)}
 
 
 def main() -> None:
@@ -85,7 +85,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
-    for folder in ("raftchaos", "cli"):  # as an installation is, also where Python is told to write no bytecode
+    # An installation has bytecode, even if Python is set not to write any.
+    for folder in ("raftchaos", "cli"):
         compileall.compile_dir(Path(sys.path[0], folder), quiet=1)
     upstream = Upstream()
     try:

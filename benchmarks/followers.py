@@ -1,9 +1,9 @@
-"""CPU time that the proxy needs to follow one exchange with a database while no fault is active, without sockets.
+"""Measure the proxy's CPU time for tracking one database exchange, without faults or sockets.
 
     python benchmarks/followers.py
 
-Each figure is the best of several rounds that take turns, in microseconds; `not followed` is an exchange in a protocol
-that nobody reads. All include the counting, by name too.
+Each figure is the best of several alternating rounds, in microseconds. `not followed` is an exchange in a protocol that
+the proxy does not parse. All figures include updating the counters, also those per operation.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ COUNT = 1_000
 
 
 def message(kind: bytes, body: bytes = b"") -> bytes:
-    """Of PostgreSQL."""
+    """Encode a PostgreSQL message."""
     return kind + (4 + len(body)).to_bytes(4) + body
 
 
 def packet(number: int, body: bytes) -> bytes:
-    """Of MySQL."""
+    """Encode a MySQL packet."""
     return len(body).to_bytes(3, "little") + bytes([number]) + body
 
 
 def rows(count: int) -> bytes:
-    """An answer of PostgreSQL."""
+    """Encode a PostgreSQL result with `count` rows."""
     return message(b"D", bytes(40)) * count + message(b"C", b"SELECT 5\0") + READY
 
 
@@ -52,30 +52,30 @@ CASES: dict[str, tuple[Sequence[Exchange], Callable[[int], Exchange]]] = {
     "PostgreSQL, prepared with 1000 rows": (POSTGRESQL, lambda n: (EXECUTE, rows(1000))),
     "MySQL, query": (MYSQL, lambda n: (packet(0, b"\3" + SELECT % n), packet(1, bytes(200)))),
 }
-"""What a connection begins with, and its exchanges."""
+"""For each case: the connection's handshake, and a function that makes its n-th exchange."""
 
 
-def microseconds(beginning: Sequence[Exchange], exchanges: Sequence[Exchange]) -> float:
-    """For each of these exchanges on a new connection."""
+def microseconds(handshake: Sequence[Exchange], exchanges: Sequence[Exchange]) -> float:
+    """Return the mean CPU microseconds per exchange on a new connection."""
     engine = Engine(ProxyCounters(), BufferBudget())
     engine.on_open([], 1.0)
-    for exchange in beginning:
+    for exchange in handshake:
         for direction, data in enumerate(exchange):
             if data:
                 engine.track(direction, data, 1.0)
-    began = time.thread_time()
-    for asked, answer in exchanges:
-        engine.track(UPSTREAM, asked, 1.0)
-        engine.track(DOWNSTREAM, answer, 1.001)
-    return (time.thread_time() - began) / len(exchanges) * 1e6
+    started_at = time.thread_time()
+    for request, response in exchanges:
+        engine.track(UPSTREAM, request, 1.0)
+        engine.track(DOWNSTREAM, response, 1.001)
+    return (time.thread_time() - started_at) / len(exchanges) * 1e6
 
 
 def main() -> None:
     """Print the figures."""
-    cases = {name: (beginning, [*map(make, range(COUNT))]) for name, (beginning, make) in CASES.items()}
+    cases = {name: (handshake, [*map(make, range(COUNT))]) for name, (handshake, make) in CASES.items()}
     rounds = [[microseconds(*case) for case in cases.values()] for _ in range(ROUNDS)]
-    for name, *found in zip(cases, *rounds, strict=True):
-        print(f"{name:40}{min(found):6.1f}")
+    for name, *timings in zip(cases, *rounds, strict=True):
+        print(f"{name:40}{min(timings):6.1f}")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""One client for everything that is written to over HTTP: `h2load`, a process of its own in C.
+"""The load generator for all HTTP write benchmarks: `h2load`, a separate process written in C.
 
-It speaks HTTP/1.1, one request at a time on each connection, and gRPC as HTTP/2, many on one connection, as the
-official clients of etcd do. It takes a few percent of what a server takes for the same request; how much of a core it
-took is told with every figure.
+It uses HTTP/1.1 with one request at a time per connection, or gRPC with many requests on one HTTP/2 connection, as
+etcd's official clients do. It needs a few percent of the server's CPU time per request, and every result reports its
+share of a core.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PLAIN = ["--h1", "-H", "content-type: application/json"]
 
 @dataclass(frozen=True)
 class Target:
-    """Where a write is asked for, and with what."""
+    """The URL and the body of a write request."""
 
     url: str
     body: bytes
@@ -35,46 +35,51 @@ class Target:
 
 
 def cpu(processes: Sequence[psutil.Process]) -> float:
-    """CPU seconds of these processes so far."""
-    return sum(sum(each.cpu_times()[:2]) for each in processes)
+    """Return the CPU seconds that these processes have used."""
+    return sum(sum(process.cpu_times()[:2]) for process in processes)
 
 
-def weigh(pid: int, niceness: int) -> None:
-    """Let a process have the cores after others, or before them, which needs privileges. Linux weighs whole sessions,
-    and each peer is one; not every kernel does."""
+def set_niceness(pid: int, niceness: int) -> None:
+    """Set a process's priority, if permitted. Raising it needs privileges.
+
+    Some Linux kernels schedule by session (autogroup), and each peer is a session, so that is set too.
+    """
     with contextlib.suppress(OSError, psutil.AccessDenied):
         psutil.Process(pid).nice(niceness)
         Path(f"/proc/{pid}/autogroup").write_text(str(niceness))
 
 
-def _children() -> float:
+def _children_cpu() -> float:
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 def load(target: Target, flight: int, seconds: int, servers: Sequence[psutil.Process]) -> dict[str, float]:
-    """Writes with `flight` of them under way at any time. Raises SystemExit if one of them failed."""
+    """Measure writes with `flight` requests in flight. Raises SystemExit if one fails."""
     if shutil.which("h2load") is None:
         raise SystemExit("found no h2load: install Debian's nghttp2-client")
     with tempfile.TemporaryDirectory() as folder:
         body = Path(folder) / "body"
         log = Path(folder) / "log"
         body.write_bytes(target.body)
-        many = ["-c1", f"-m{flight}"] if target.grpc else [f"-c{flight}", "-m1"]
-        words = ["h2load", "-D", str(seconds), "--warm-up-time", str(WARM_UP), *many, "--log-file", str(log)]
-        words += [*(GRPC if target.grpc else PLAIN), "-d", str(body), target.url]
+        concurrency = ["-c1", f"-m{flight}"] if target.grpc else [f"-c{flight}", "-m1"]
+        command = ["h2load", "-D", str(seconds), "--warm-up-time", str(WARM_UP), *concurrency, "--log-file", str(log)]
+        command += [*(GRPC if target.grpc else PLAIN), "-d", str(body), target.url]
         before = cpu(servers)
-        own = _children()
-        subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
-        took = cpu(servers) - before
-        client = _children() - own
+        client_before = _children_cpu()
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        server_cpu = cpu(servers) - before
+        client_cpu = _children_cpu() - client_before
         answers = [line.split() for line in log.read_text().splitlines()]
-    bad = {status for _, status, _ in answers if status != "200"}
-    if bad or not answers:
-        raise SystemExit(f"found {len(answers)} answers of {target.url}, among them some of status {sorted(bad)}")
-    passed = seconds + WARM_UP
+    error_statuses = {status for _, status, _ in answers if status != "200"}
+    if error_statuses or not answers:
+        raise SystemExit(
+            f"found {len(answers)} answers of {target.url}, among them some of status {sorted(error_statuses)}"
+        )
+    elapsed = seconds + WARM_UP
     return {
         "per_second": round(len(answers) / seconds),
         **quantiles([int(micros) / 1e6 for _, _, micros in answers]),
-        "server_us": round(took / passed * seconds / len(answers) * 1e6),  # of CPU for each write, on all members
-        "client_cores": round(client / passed, 2),
+        # CPU time per write, over all members.
+        "server_us": round(server_cpu / elapsed * seconds / len(answers) * 1e6),
+        "client_cores": round(client_cpu / elapsed, 2),
     }

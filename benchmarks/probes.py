@@ -1,11 +1,11 @@
-"""What the sandbox costs a probe: the same questions, asked in turns by a process with rights and by one without.
+"""Measure the cost of the probe sandbox by alternating between a privileged and a sandboxed process.
 
     python benchmarks/probes.py [--rounds 200]
 
-A round is ten readings in each process. The first asks as a command at a terminal does, the second has sealed itself as
-that of a peer, so a helper opens what it needs. The service is on loopback and answers at once, so what is left is the
-work of raftchaos. The CPU time of a reading is that of process and helper. Of all rounds the tenth with the
-least is told: the others were disturbed by what else the machine had to do.
+A round is ten checks in each process. The first process probes as a CLI command does. The second is sandboxed like a
+peer's probe process, so a helper opens files and sockets for it. The service is on loopback and responds at once, so
+the figures are raftchaos's own work. The CPU time includes the helper. The 10th percentile of the rounds is reported,
+since slower rounds were disturbed by other load.
 """
 
 from __future__ import annotations
@@ -37,46 +37,46 @@ from raftchaos.probes.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.broker import BrokeredEventLoop
 from raftchaos.probes.runner import create_prober, run_probe_once
 
-ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-READINGS = 10
-WAYS = ("with rights", "sealed")
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+CHECKS_PER_ROUND = 10
+MODES = ("with rights", "sealed")
 
 
 def probes(http: int, https: int, file: str) -> Iterator[ResolvedProbe]:
-    """One for each way to what is asked."""
+    """Yield one probe for each kind of access."""
     yield ResolvedProbe("http", "http", {"url": f"http://localhost:{http}/"}, {})
     yield ResolvedProbe("https", "http", {"url": f"https://localhost:{https}/", "caFile": file}, {})
     yield ResolvedProbe("file", "file", {"path": file}, {"contains": "CERTIFICATE"})
 
 
-async def ask(wanted: list[ResolvedProbe], means: ProbePolicy | ProbeAccess) -> None:
-    """Ten readings of the probe whose place comes in a line; tells their median milliseconds."""
-    questions = [create_prober(probe, means) for probe in wanted]
+async def run_checks(resolved: list[ResolvedProbe], access: ProbePolicy | ProbeAccess) -> None:
+    """For each probe index on stdin, run ten checks and print their median in milliseconds."""
+    probers = [create_prober(probe, access) for probe in resolved]
     for line in iter(sys.stdin.readline, ""):
-        probe = wanted[int(line)]
-        question = questions[int(line)]
+        probe = resolved[int(line)]
+        prober = probers[int(line)]
         seconds = []
-        for _ in range(READINGS):
-            began = time.perf_counter()
-            result = await run_probe_once(probe.name, probe, question)
-            seconds.append(time.perf_counter() - began)
+        for _ in range(CHECKS_PER_ROUND):
+            started_at = time.perf_counter()
+            result = await run_probe_once(probe.name, probe, prober)
+            seconds.append(time.perf_counter() - started_at)
             assert result.outcome == "ok", result
         print(1000 * statistics.median(seconds), flush=True)
 
 
-def work(way: str, words: list[str]) -> None:
-    """What one of the two processes does."""
-    wanted = list(probes(int(words[0]), int(words[1]), words[2]))
-    means: ProbePolicy | ProbeAccess = ProbePolicy()
-    if way == "sealed":
-        _, means = _enter_sandbox(socket.socketpair()[0], ProbePolicy(), "load")
+def work(mode: str, arguments: list[str]) -> None:
+    """Run one of the two measured processes."""
+    resolved = list(probes(int(arguments[0]), int(arguments[1]), arguments[2]))
+    access: ProbePolicy | ProbeAccess = ProbePolicy()
+    if mode == "sealed":
+        _, access = _enter_sandbox(socket.socketpair()[0], ProbePolicy(), "load")
     with asyncio.Runner(loop_factory=BrokeredEventLoop) as runner:
-        runner.run(ask(wanted, means))
+        runner.run(run_checks(resolved, access))
     os._exit(0)
 
 
 def serve(listening: socket.socket, tls: ssl.SSLContext | None) -> None:
-    """Answer one request after the other."""
+    """Serve requests sequentially."""
     while True:
         with (
             contextlib.suppress(OSError),
@@ -84,53 +84,57 @@ def serve(listening: socket.socket, tls: ssl.SSLContext | None) -> None:
             tls.wrap_socket(plain, server_side=True) if tls else plain as sock,
         ):
             sock.recv(65_536)
-            sock.sendall(ANSWER)
+            sock.sendall(RESPONSE)
 
 
 def measure(rounds: int, folder: Path) -> dict[str, dict[str, float]]:
-    """Of each probe the milliseconds of latency and of CPU time, both ways."""
-    folder.chmod(0o755)  # probes see what everybody may see
+    """Return each probe's latency and CPU time in milliseconds, in both modes."""
+    folder.chmod(0o755)  # Probes can read only world-readable files.
     key = folder / "key.pem"
     certificate = folder / "certificate.pem"
     for file, content in zip((key, certificate), create_server_certificate(["localhost"]), strict=True):
         file.write_bytes(content)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
-    words = []
+    arguments = []
     for context in (None, tls):
         listening = socket.create_server(("127.0.0.1", 0))
         threading.Thread(target=serve, args=(listening, context), daemon=True).start()
-        words.append(str(listening.getsockname()[1]))
-    words.append(str(certificate))
+        arguments.append(str(listening.getsockname()[1]))
+    arguments.append(str(certificate))
     with contextlib.ExitStack() as stack:
         processes = {}
-        for way in WAYS:
-            command = [sys.executable, __file__, "--as", way, *words]
-            processes[way] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-            stack.callback(processes[way].kill)
-        return {name: _measured(processes, place, rounds) for place, name in enumerate(("http", "https", "file"))}
+        for mode in MODES:
+            command = [sys.executable, __file__, "--as", mode, *arguments]
+            processes[mode] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            stack.callback(processes[mode].kill)
+        return {name: _measure_probe(processes, index, rounds) for index, name in enumerate(("http", "https", "file"))}
 
 
-def _measured(processes: dict[str, subprocess.Popen[str]], place: int, rounds: int) -> dict[str, float]:
-    latencies: dict[str, list[float]] = {way: [] for way in WAYS}
-    spent: dict[str, list[float]] = {way: [] for way in WAYS}
+def _measure_probe(processes: dict[str, subprocess.Popen[str]], index: int, rounds: int) -> dict[str, float]:
+    latencies: dict[str, list[float]] = {mode: [] for mode in MODES}
+    cpu_times: dict[str, list[float]] = {mode: [] for mode in MODES}
     for _ in range(rounds):
-        for way, process in processes.items():
+        for mode, process in processes.items():
             assert process.stdin is not None
             assert process.stdout is not None
             before = _cpu(process.pid)
-            print(place, file=process.stdin, flush=True)
-            latencies[way].append(float(process.stdout.readline()))
-            spent[way].append(1000 * (_cpu(process.pid) - before) / READINGS)
-    figures = {"latency": latencies, "CPU": spent}
+            print(index, file=process.stdin, flush=True)
+            latencies[mode].append(float(process.stdout.readline()))
+            cpu_times[mode].append(1000 * (_cpu(process.pid) - before) / CHECKS_PER_ROUND)
+    figures = {"latency": latencies, "CPU": cpu_times}
     return {
-        f"{way}, {what}": round(sorted(found[way])[rounds // 10], 2) for what, found in figures.items() for way in WAYS
+        f"{mode}, {figure}": round(sorted(samples[mode])[rounds // 10], 2)
+        for figure, samples in figures.items()
+        for mode in MODES
     }
 
 
 def _cpu(pid: int) -> float:
-    """Seconds, with those of its helper. The kernel has a clock for each process."""
-    return sum(time.clock_gettime(~one.pid << 3 | 2) for one in (psutil.Process(pid), *psutil.Process(pid).children()))
+    """Return the CPU seconds of a process and its helper, from the kernel's per-process clocks."""
+    return sum(
+        time.clock_gettime(~process.pid << 3 | 2) for process in (psutil.Process(pid), *psutil.Process(pid).children())
+    )
 
 
 def main() -> None:
@@ -139,13 +143,13 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=200)
     parser.add_argument("--as", dest="way", help=argparse.SUPPRESS)
     parser.add_argument("words", nargs="*", help=argparse.SUPPRESS)
-    asked = parser.parse_args()
-    if asked.way:
-        work(asked.way, asked.words)
+    options = parser.parse_args()
+    if options.way:
+        work(options.way, options.words)
     with tempfile.TemporaryDirectory() as folder:
-        found = measure(asked.rounds, Path(folder))
-    text = table(("ms", *found["http"]), [(name, *each.values()) for name, each in found.items()])
-    show({"rounds": asked.rounds, "ms": found, "machine": machine()}, text)
+        results = measure(options.rounds, Path(folder))
+    text = table(("ms", *results["http"]), [(name, *figures.values()) for name, figures in results.items()])
+    show({"rounds": options.rounds, "ms": results, "machine": machine()}, text)
 
 
 if __name__ == "__main__":

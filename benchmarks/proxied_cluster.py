@@ -1,4 +1,4 @@
-"""Whether a proxy with many connections delays Raft: three real peers, and a load through the proxy of their leader."""
+"""Measure whether a busy proxy delays Raft, with three real peers and a load through the leader's proxy."""
 
 from __future__ import annotations
 
@@ -11,49 +11,52 @@ from typing import Any
 import aiohttp
 
 from benchmarks.report import quantiles
-from benchmarks.traffic import REQUEST, RESPONSE, close, opened
+from benchmarks.traffic import REQUEST, RESPONSE, close, open_clients
 from raftchaos.http_client import http_session
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster
 
 PEERS = 3
-LOOK = 0.05  # seconds between two looks at each peer
+POLL_INTERVAL_SECONDS = 0.05
 
 
-async def watched(session: aiohttp.ClientSession, apis: list[int], seconds: float) -> dict[str, Any]:
-    """How long the peers took to answer, and the terms and leaders that they named."""
+async def poll_status(session: aiohttp.ClientSession, apis: list[int], seconds: float) -> dict[str, Any]:
+    """Poll the peers' status, and return its latency and the numbers of elections and leaders."""
     times: list[float] = []
     terms: set[int] = set()
     leaders: set[str | None] = set()
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         for api in apis:
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             async with session.get(f"http://127.0.0.1:{api}/api/v1/status") as answer:
                 status = await answer.json()
-            times.append(time.perf_counter() - began)
+            times.append(time.perf_counter() - started_at)
             terms.add(status["term"])
             leaders.add(status["leader"])
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
     return {"answers": quantiles(times), "elections": max(terms) - min(terms), "leaders": len(leaders)}
 
 
 async def _measure(apis: list[int], port: int, connections: int, seconds: float) -> dict[str, Any]:
     async with http_session(timeout=aiohttp.ClientTimeout(total=30)) as session:
-        before = await watched(session, apis, seconds / 2)
+        before = await poll_status(session, apis, seconds / 2)
         times: list[float] = []
-        loops = await opened(port, connections, REQUEST, len(RESPONSE), times)
+        loops = await open_clients(port, connections, REQUEST, len(RESPONSE), times)
         times.clear()
-        during = await watched(session, apis, seconds)
-        during |= {"connections": sum(each.answered for each in loops), "per_second": round(len(times) / seconds)}
+        during = await poll_status(session, apis, seconds)
+        during |= {
+            "connections": sum(connection.answered for connection in loops),
+            "per_second": round(len(times) / seconds),
+        }
         await close(loops)
-        after = await watched(session, apis, 1)
+        after = await poll_status(session, apis, 1)
     during["elections"] = max(during["elections"], after["elections"])
     return {"idle": before, "loaded": during}
 
 
-async def beside_raft(service: int, connections: int, seconds: float) -> dict[str, Any]:
-    """The peers at rest, and while so many connections ask through the leader's proxy as fast as they can."""
+async def measure_raft_under_load(service: int, connections: int, seconds: float) -> dict[str, Any]:
+    """Measure the peers while idle, and while the connections saturate the leader's proxy."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder), ("--insecure",))
         ports: dict[str, int] = {}
@@ -65,6 +68,6 @@ async def beside_raft(service: int, connections: int, seconds: float) -> dict[st
         try:
             await asyncio.to_thread(cluster.start, PEERS, proxies)
             leader = await asyncio.to_thread(cluster.leader)
-            return await _measure([each.api for each in cluster.running()], ports[leader.name], connections, seconds)
+            return await _measure([peer.api for peer in cluster.running()], ports[leader.name], connections, seconds)
         finally:
             await asyncio.to_thread(cluster.end)

@@ -1,4 +1,4 @@
-"""The ways to the service that the benchmark of the proxy compares: direct, ours, and others that are installed."""
+"""The routes to the service that the proxy benchmark compares: direct, raftchaos and other proxies."""
 
 from __future__ import annotations
 
@@ -43,56 +43,57 @@ listen bench
 """
 
 
-class Breaker(Protocol):
-    """Puts a fault on a way."""
+class FaultInjector(Protocol):
+    """The interface for injecting a fault into a route."""
 
     async def inject(self, fault: str, amount: float) -> None:
-        """`latency` in milliseconds, or `bandwidth` in kilobytes a second, of what the service sends."""
+        """Apply `latency` in milliseconds, or `bandwidth` in kilobytes a second, to the service's responses."""
         ...
 
     async def revert(self, fault: str) -> None:
-        """Take it back."""
+        """Revert the fault."""
         ...
 
 
 @dataclass
-class Way:
-    """A port that leads to the service, and the process behind it where it is known."""
+class Route:
+    """A port that leads to the service, and the proxy's process if it is known."""
 
     name: str
     port: int
     process: psutil.Process | None = None
-    breaker: Breaker | None = None
+    breaker: FaultInjector | None = None
     tls: ssl.SSLContext | None = None
-    """What its clients speak."""
+    """The TLS context for clients, if the port uses TLS."""
 
     def cpu(self) -> float:
-        """CPU seconds of its process so far, of all threads, to the microsecond."""
+        """Return the CPU seconds of all the process's threads, with microsecond precision."""
         if self.process is None:
             return 0.0
         threads = Path(f"/proc/{self.process.pid}/task").glob("*/schedstat")
-        return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+        return sum(int(schedstat.read_text().split()[0]) for schedstat in threads) / 1e9
 
     def memory(self) -> int:
-        """Resident bytes of its process."""
+        """Return the resident bytes of the process."""
         return 0 if self.process is None else int(self.process.memory_info().rss)
 
 
-class _Ours:
+class _RaftchaosInjector:
     def __init__(self, process: ProxySupervisor) -> None:
         self._process = process
         self._clock = SystemClock()
 
     async def inject(self, fault: str, amount: float) -> None:
         name = {LATENCY: "latencyMs", BANDWIDTH: "kilobytesPerSecond"}[fault]
-        self._run = f"bench-{fault}-{amount}-{self._clock.boot()}"  # a run that is over does not begin again
+        # The key of a finished run cannot be reused.
+        self._run = f"bench-{fault}-{amount}-{self._clock.boot()}"
         await self._process.inject(FaultSpec(self._run, fault, "bench", {name: amount}, 1, self._clock.boot() + 300))
 
     async def revert(self, fault: str) -> None:
         await self._process.revert(self._run)
 
 
-class _Toxiproxy:
+class _ToxiproxyInjector:
     def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
         self._session = session
         self._toxics = f"{url}/proxies/bench/toxics"
@@ -100,21 +101,21 @@ class _Toxiproxy:
     async def inject(self, fault: str, amount: float) -> None:
         attributes = {LATENCY: {"latency": int(amount)}, BANDWIDTH: {"rate": int(amount)}}[fault]
         toxic = {"name": fault, "type": fault, "stream": "downstream", "attributes": attributes}
-        await _asked(self._session, "POST", self._toxics, toxic)
+        await _request(self._session, "POST", self._toxics, toxic)
 
     async def revert(self, fault: str) -> None:
-        await _asked(self._session, "DELETE", f"{self._toxics}/{fault}")
+        await _request(self._session, "DELETE", f"{self._toxics}/{fault}")
 
 
-async def _asked(session: aiohttp.ClientSession, method: str, url: str, body: Any = None) -> Any:
-    """The answer. Raises SystemExit if it is an error."""
+async def _request(session: aiohttp.ClientSession, method: str, url: str, body: Any = None) -> Any:
+    """Send a request and return its JSON response. Raises SystemExit on an error status."""
     async with session.request(method, url, json=body) as answer:
         if answer.status >= 400:
             raise SystemExit(f"{method} {url} was answered {answer.status}: {await answer.text()}")
         return await answer.json() if answer.status != 204 else None
 
 
-def _trusting(certificate: str) -> ssl.SSLContext | None:
+def _client_context(certificate: str) -> ssl.SSLContext | None:
     if not certificate:
         return None
     context = ssl.create_default_context(cafile=certificate)
@@ -123,34 +124,40 @@ def _trusting(certificate: str) -> ssl.SSLContext | None:
 
 
 @contextlib.asynccontextmanager
-async def ours(service: int, certificate: str = "") -> AsyncIterator[Way]:
-    """A proxy process of raftchaos; with a certificate it speaks TLS on both sides."""
+async def ours(service: int, certificate: str = "") -> AsyncIterator[Route]:
+    """Run a raftchaos data plane. With a certificate it uses TLS on both sides."""
     with tempfile.TemporaryDirectory() as folder, listen_on("127.0.0.1:0") as sock:
         process = ProxySupervisor(Path(folder) / "proxy.sock", SystemClock())
         await process.start()
         try:
-            own = sock.getsockname()[1]
+            port = sock.getsockname()[1]
             upstream = f"https://localhost:{service}" if certificate else f"127.0.0.1:{service}"
-            spec = ProxySpec("bench", f"127.0.0.1:{own}", upstream, certificate, certificate, ca=certificate)
+            spec = ProxySpec("bench", f"127.0.0.1:{port}", upstream, certificate, certificate, ca=certificate)
             await process.add_proxy(spec, sock)
-            yield Way("raftchaos", own, psutil.Process(process.pid), _Ours(process), _trusting(certificate))
+            yield Route(
+                "raftchaos",
+                port,
+                psutil.Process(process.pid),
+                _RaftchaosInjector(process),
+                _client_context(certificate),
+            )
         finally:
             await process.stop()
 
 
-class _Elsewhere:
-    """Puts faults on the proxy of another checkout, by the process that started it."""
+class _CheckoutInjector:
+    """A fault injector for another checkout's proxy, which works through the process that started it."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
 
     async def inject(self, fault: str, amount: float) -> None:
-        await self._said(f"inject {fault} {amount}")
+        await self._send_command(f"inject {fault} {amount}")
 
     async def revert(self, fault: str) -> None:
-        await self._said(f"revert {fault} 0")
+        await self._send_command(f"revert {fault} 0")
 
-    async def _said(self, line: str) -> None:
+    async def _send_command(self, line: str) -> None:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(f"{line}\n".encode())
@@ -158,7 +165,7 @@ class _Elsewhere:
             await self._process.stdout.readline()
 
 
-_ELSEWHERE = """
+_CHECKOUT_PROGRAM = """
 import asyncio, sys
 from benchmarks.proxies import ours
 
@@ -175,51 +182,52 @@ asyncio.run(main())
 
 
 @contextlib.asynccontextmanager
-async def elsewhere(folder: Path, service: int) -> AsyncIterator[Way]:
-    """The proxy process of another checkout of raftchaos."""
-    words = [sys.executable, "-c", _ELSEWHERE, str(service)]
+async def other_checkout(folder: Path, service: int) -> AsyncIterator[Route]:
+    """Run the data plane of another checkout of raftchaos."""
+    command = [sys.executable, "-c", _CHECKOUT_PROGRAM, str(service)]
     environment = {**os.environ, "PYTHONPATH": str(folder)}
     process = await asyncio.create_subprocess_exec(
-        *words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, cwd=folder
+        *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, cwd=folder
     )
     assert process.stdin is not None
     assert process.stdout is not None
     try:
         port, pid = map(int, (await process.stdout.readline()).split())
-        yield Way(folder.name, port, psutil.Process(pid), _Elsewhere(process))
+        yield Route(folder.name, port, psutil.Process(pid), _CheckoutInjector(process))
     finally:
         process.stdin.close()
         await process.wait()
 
 
 @contextlib.asynccontextmanager
-async def bare(words: list[str]) -> AsyncIterator[Way]:
-    """A bare relay as a process of its own, which prints its port."""
-    async with started(words) as (port, pid):
-        yield Way("relay", port, psutil.Process(pid))
+async def bare_relay(command: list[str]) -> AsyncIterator[Route]:
+    """Run a bare relay as a separate process, which prints its port."""
+    async with listening_process(command) as (port, pid):
+        yield Route("relay", port, psutil.Process(pid))
 
 
 @contextlib.asynccontextmanager
-async def haproxy(service: int, certificate: str = "") -> AsyncIterator[Way]:
-    """HAProxy in TCP mode, as Debian sets it up; with a certificate it speaks TLS on both sides."""
+async def haproxy(service: int, certificate: str = "") -> AsyncIterator[Route]:
+    """Run HAProxy in TCP mode with Debian's defaults. With a certificate it uses TLS on both sides."""
     with tempfile.TemporaryDirectory() as folder:
-        own = free_port()
+        port = free_port()
         config = Path(folder) / "haproxy.cfg"
-        ends = f"ssl crt {certificate}" if certificate else ""
-        begins = f"ssl verify required ca-file {certificate} verifyhost localhost" if certificate else ""
-        config.write_text(_HAPROXY.format(own=own, service=service, ends=ends, begins=begins))
-        words = ["haproxy", "-db", "-q", "-f", str(config)]
-        process = await asyncio.create_subprocess_exec(*words, start_new_session=True)  # as ours is, and daemons are
+        frontend_tls = f"ssl crt {certificate}" if certificate else ""
+        backend_tls = f"ssl verify required ca-file {certificate} verifyhost localhost" if certificate else ""
+        config.write_text(_HAPROXY.format(own=port, service=service, ends=frontend_tls, begins=backend_tls))
+        command = ["haproxy", "-db", "-q", "-f", str(config)]
+        # It gets its own session, like raftchaos's data plane and other daemons.
+        process = await asyncio.create_subprocess_exec(*command, start_new_session=True)
         try:
-            await _listens(own)
-            yield Way("haproxy", own, psutil.Process(process.pid), tls=_trusting(certificate))
+            await _wait_for_port(port)
+            yield Route("haproxy", port, psutil.Process(process.pid), tls=_client_context(certificate))
         finally:
             process.kill()
             await process.wait()
 
 
-async def _listens(port: int, seconds: float = 10) -> None:
-    """Wait until something listens there. Raises SystemExit after so many seconds."""
+async def _wait_for_port(port: int, seconds: float = 10) -> None:
+    """Wait until the port accepts connections. Raises SystemExit after `seconds`."""
     for _ in range(int(seconds / 0.1)):
         with contextlib.suppress(OSError):
             _, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -230,61 +238,61 @@ async def _listens(port: int, seconds: float = 10) -> None:
 
 
 @contextlib.asynccontextmanager
-async def toxiproxy(url: str, service: int) -> AsyncIterator[Way]:
-    """A toxiproxy server that runs already, or whatever answers its API, on this machine."""
-    own = free_port()
+async def toxiproxy(url: str, service: int) -> AsyncIterator[Route]:
+    """Create a proxy in a running local server that implements the toxiproxy API."""
+    port = free_port()
     async with http_session(timeout=aiohttp.ClientTimeout(total=10)) as session:
-        proxy = {"name": "bench", "listen": f"127.0.0.1:{own}", "upstream": f"127.0.0.1:{service}", "enabled": True}
-        await _asked(session, "POST", f"{url}/proxies", proxy)
+        proxy = {"name": "bench", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{service}", "enabled": True}
+        await _request(session, "POST", f"{url}/proxies", proxy)
         try:
-            yield Way("toxiproxy", own, _listener(own, url), _Toxiproxy(session, url))
+            yield Route("toxiproxy", port, _listener(port, url), _ToxiproxyInjector(session, url))
         finally:
-            await _asked(session, "DELETE", f"{url}/proxies/bench")
+            await _request(session, "DELETE", f"{url}/proxies/bench")
 
 
-def _listener(own: int, url: str) -> psutil.Process | None:
-    """Whose port this is; None where it may not be seen, and then neither CPU nor memory is told."""
+def _listener(proxy_port: int, url: str) -> psutil.Process | None:
+    """Return the process that owns the port. If that is not visible, CPU and memory are not reported."""
     with contextlib.suppress(psutil.Error):
-        for port in (own, urlsplit(url).port):
-            for each in psutil.net_connections("tcp"):
-                if each.status == psutil.CONN_LISTEN and each.laddr.port == port and each.pid:
-                    return psutil.Process(each.pid)
+        for port in (proxy_port, urlsplit(url).port):
+            for connection in psutil.net_connections("tcp"):
+                if connection.status == psutil.CONN_LISTEN and connection.laddr.port == port and connection.pid:
+                    return psutil.Process(connection.pid)
     return None
 
 
 @contextlib.asynccontextmanager
-async def ways(
+async def open_routes(
     service: int, relay: list[str], toxiproxy_url: str | None, checkouts: list[Path]
-) -> AsyncIterator[list[Way]]:
-    """Direct, ours, a bare relay, and each of the others that can be had."""
+) -> AsyncIterator[list[Route]]:
+    """Yield the direct route, raftchaos, a bare relay, and the other proxies that are available."""
     async with contextlib.AsyncExitStack() as stack:
-        found = [Way("direct", service), await stack.enter_async_context(ours(service))]
-        found.append(await stack.enter_async_context(bare(relay)))
-        found += [await stack.enter_async_context(elsewhere(folder.absolute(), service)) for folder in checkouts]
+        routes = [Route("direct", service), await stack.enter_async_context(ours(service))]
+        routes.append(await stack.enter_async_context(bare_relay(relay)))
+        routes += [await stack.enter_async_context(other_checkout(folder.absolute(), service)) for folder in checkouts]
         if shutil.which("haproxy"):
-            found.append(await stack.enter_async_context(haproxy(service)))
+            routes.append(await stack.enter_async_context(haproxy(service)))
         if toxiproxy_url:
-            found.append(await stack.enter_async_context(toxiproxy(toxiproxy_url.rstrip("/"), service)))
-        yield found
+            routes.append(await stack.enter_async_context(toxiproxy(toxiproxy_url.rstrip("/"), service)))
+        yield routes
 
 
 @contextlib.asynccontextmanager
-async def encrypted(words: list[str]) -> AsyncIterator[list[Way]]:
-    """Ours and HAProxy with TLS on both sides, before a service that `words` start with the file of a certificate."""
+async def open_tls_routes(command: list[str]) -> AsyncIterator[list[Route]]:
+    """Yield raftchaos and HAProxy with TLS on both sides. `command` starts the service, given a certificate."""
     async with contextlib.AsyncExitStack() as stack:
         file = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "tls.pem")
         write_atomically(Path(file), b"".join(create_server_certificate(["localhost"])))
-        service, _ = await stack.enter_async_context(started([*words, file]))
-        found = [await stack.enter_async_context(ours(service, file))]
+        service, _ = await stack.enter_async_context(listening_process([*command, file]))
+        routes = [await stack.enter_async_context(ours(service, file))]
         if shutil.which("haproxy"):
-            found.append(await stack.enter_async_context(haproxy(service, file)))
-        yield found
+            routes.append(await stack.enter_async_context(haproxy(service, file)))
+        yield routes
 
 
 @contextlib.asynccontextmanager
-async def started(words: list[str]) -> AsyncIterator[tuple[int, int]]:
-    """A process of its own that prints the port at which it listens; port and pid."""
-    process = await asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE)
+async def listening_process(command: list[str]) -> AsyncIterator[tuple[int, int]]:
+    """Run a process that prints its listening port, and yield the port and the process ID."""
+    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
     assert process.stdout is not None
     try:
         yield int(await process.stdout.readline()), process.pid

@@ -1,18 +1,23 @@
 #!/usr/bin/env python3
-"""The proxy beside a direct connection, and beside HAProxy and toxiproxy where they can be had, in turns.
+"""Compare the proxy with a direct connection, and with HAProxy and toxiproxy if they are available.
 
     python benchmarks/proxy.py [--rounds 5] [--seconds 1] [--toxiproxy-url http://127.0.0.1:8474]
         [--beside CHECKOUT]... [--only WORDS]... [--first]
 
-Service, proxy and load are three processes on loopback. `relay` is a bare relay on the same event loop, the least that
-a proxy in Python costs. `HTTP` are GET requests, which our proxy follows so that an HTTP fault finds its place, `with
-ids` each with a head that was never seen before, `in parts` with head and body in reads of their own; `bytes` are
-messages of the same sizes that are not HTTP, which it only relays: the difference is what following costs. `cpu_us` is
-the CPU time of the way's process for one request with its response. `times` divides ours by another way's of the same
-round. Injected latency is that of 256 connections that ask 2000 times a second together, few enough that none waits for
-a processor; the error is what comes on top of it and of an untouched round trip. `HTTPS_PREFIX` is TLS on both sides.
-At last three real peers are watched while 1000 connections ask through the proxy of their leader. Takes eight minutes;
-`--only` measures what has these words in its name. `followed` is what the followers of Redis and Kafka take.
+The service, the proxy and the load are three processes on loopback, and the routes are measured in alternation. A full
+run takes eight minutes; `--only` selects measurements by words in their names.
+
+- `relay` is a bare relay on the same event loop, the minimum cost of a proxy in Python.
+- `HTTP` is GET requests, which the proxy parses so that an HTTP fault can start at a message boundary. `with ids` makes
+  every head unique, and `in parts` sends head and body in separate reads. `HTTPS` is TLS on both sides.
+- `bytes` is non-HTTP messages of the same sizes, which are only relayed. The difference is the cost of parsing.
+- `cpu_us` is the proxy's CPU time per request and response.
+- `times` divides raftchaos's figure by another route's in the same round.
+- Injected latency is measured on 256 connections with 2000 requests a second in total, few enough that none waits for a
+  CPU. The error is the excess over the injected latency plus a normal round trip.
+- `followed` is the cost of the Redis and Kafka protocol filters.
+
+Finally, three real peers are monitored while 1000 connections send requests through the leader's proxy.
 """
 
 from __future__ import annotations
@@ -33,9 +38,9 @@ import uvloop
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.followed import by_protocol
-from benchmarks.load import weigh
-from benchmarks.proxied_cluster import beside_raft
-from benchmarks.proxies import BANDWIDTH, LATENCY, Way, encrypted, started, ways
+from benchmarks.load import set_niceness
+from benchmarks.proxied_cluster import measure_raft_under_load
+from benchmarks.proxies import BANDWIDTH, LATENCY, Route, listening_process, open_routes, open_tls_routes
 from benchmarks.report import cell, machine, show, spread, table
 from benchmarks.traffic import (
     CUT,
@@ -51,84 +56,86 @@ from benchmarks.traffic import (
     bulk,
     close,
     load,
-    opened,
+    open_clients,
     serve,
 )
 
 CONNECTIONS = (1, 16, 256, 1000)
-DELAYED = 256  # connections, of the measurement of injected latency
-PACE = 2000  # requests a second of all of them
+DELAYED_CONNECTIONS = 256  # Connections in the measurement of injected latency.
+DELAYED_REQUEST_RATE = 2000  # Their total requests per second.
 LATENCIES = (5, 50, 500)  # ms
 BANDWIDTHS = (100, 1000, 10_000)  # kB/s
 RAFT_SECONDS = 15.0
-FIRST = -20  # a niceness
+HIGH_PRIORITY = -20
 FOLLOWED = "followed"
 Figures = dict[str, float]
-Measurements = dict[str, tuple[list[Way], Callable[[Way], Awaitable[Figures]]]]
-"""By name: which ways are measured, and how."""
-Found = dict[str, dict[str, list[Figures]]]
-"""By measurement and way: what each round gave."""
+Measurements = dict[str, tuple[list[Route], Callable[[Route], Awaitable[Figures]]]]
+"""The routes and the measuring function of each measurement, by name."""
+Results = dict[str, dict[str, list[Figures]]]
+"""The figures of each round, by measurement and route."""
 
 
-async def asked(way: Way, message: bytes, answer: bytes, count: int, seconds: float) -> Figures:
-    """Round trips a second, p50 and p99 in microseconds, and the CPU time of the way's process for one."""
+async def round_trips(route: Route, message: bytes, answer: bytes, count: int, seconds: float) -> Figures:
+    """Return the round trips per second, and their p50, p99 and proxy CPU time in microseconds."""
     size = len(answer.replace(CUT, b""))
-    times, used = await load(way.port, count, seconds, message, size, cpu=way.cpu, tls=way.tls)
+    times, cpu_seconds = await load(route.port, count, seconds, message, size, cpu=route.cpu, tls=route.tls)
     ordered = sorted(times)
-    found = {
+    figures = {
         "per_second": round(len(times) / seconds),
         "p50_us": round(statistics.median(ordered) * 1e6, 1),
         "p99_us": round(ordered[int(len(ordered) * 0.99)] * 1e6, 1),
     }
-    return found if way.process is None else found | {"cpu_us": round(used / len(times) * 1e6, 1)}
+    return figures if route.process is None else figures | {"cpu_us": round(cpu_seconds / len(times) * 1e6, 1)}
 
 
-async def asked_under(way: Way, fault: tuple[str, int], kind: tuple[bytes, bytes, int], seconds: float) -> Figures:
-    """The same while a fault is active."""
-    assert way.breaker is not None
-    await way.breaker.inject(*fault)
-    found = await asked(way, *kind, seconds)
-    await way.breaker.revert(fault[0])
-    return found
+async def round_trips_under_fault(
+    route: Route, fault: tuple[str, int], kind: tuple[bytes, bytes, int], seconds: float
+) -> Figures:
+    """Measure round trips while a fault is active."""
+    assert route.breaker is not None
+    await route.breaker.inject(*fault)
+    figures = await round_trips(route, *kind, seconds)
+    await route.breaker.revert(fault[0])
+    return figures
 
 
-async def bulk_of(way: Way, seconds: float) -> Figures:
-    """Gbit/s, and CPU seconds of the way's process for each GB."""
-    before = way.cpu()
-    rate, received = await bulk(way.port, seconds)
-    found = {"gbit_per_second": round(rate * 8 / 1e9, 2)}
-    if way.process is not None:
-        found["cpu_seconds_per_gb"] = round((way.cpu() - before) / (received / 1e9), 3)
-    return found
+async def bulk_of(route: Route, seconds: float) -> Figures:
+    """Return the throughput in Gbit/s, and the proxy's CPU seconds per GB."""
+    before = route.cpu()
+    rate, received = await bulk(route.port, seconds)
+    figures = {"gbit_per_second": round(rate * 8 / 1e9, 2)}
+    if route.process is not None:
+        figures["cpu_seconds_per_gb"] = round((route.cpu() - before) / (received / 1e9), 3)
+    return figures
 
 
-async def memory_of(way: Way) -> Figures:
-    """MiB that the way's process has grown by 1000 connections, each of which has asked once."""
-    before = way.memory()
-    loops = await opened(way.port, 1000, REQUEST, len(RESPONSE), [], pause=3600)
+async def memory_of(route: Route) -> Figures:
+    """Return the MiB by which the proxy grows for 1000 connections with one request each."""
+    before = route.memory()
+    loops = await open_clients(route.port, 1000, REQUEST, len(RESPONSE), [], pause=3600)
     await asyncio.sleep(0.3)
-    grown = way.memory() - before
+    added_bytes = route.memory() - before
     await close(loops)
-    return {"mib": round(grown / 2**20, 1)}
+    return {"mib": round(added_bytes / 2**20, 1)}
 
 
-async def latency_of(way: Way, milliseconds: float, seconds: float) -> Figures:
-    """By how many milliseconds an injected latency is exceeded."""
-    assert way.breaker is not None
-    plain, _ = await load(way.port, 1, 0.3, REQUEST, len(RESPONSE))
-    cycle = max(DELAYED / PACE, milliseconds / 1000)
-    await way.breaker.inject(LATENCY, milliseconds)
-    found, _ = await load(
-        way.port,
-        DELAYED,
+async def latency_of(route: Route, milliseconds: float, seconds: float) -> Figures:
+    """Return the milliseconds by which an injected latency is exceeded."""
+    assert route.breaker is not None
+    plain, _ = await load(route.port, 1, 0.3, REQUEST, len(RESPONSE))
+    cycle = max(DELAYED_CONNECTIONS / DELAYED_REQUEST_RATE, milliseconds / 1000)
+    await route.breaker.inject(LATENCY, milliseconds)
+    delayed, _ = await load(
+        route.port,
+        DELAYED_CONNECTIONS,
         max(seconds, 3 * milliseconds / 1000),
         REQUEST,
         len(RESPONSE),
         spread=cycle,
         pause=cycle - milliseconds / 1000,
     )
-    times = sorted(found)
-    await way.breaker.revert(LATENCY)
+    times = sorted(delayed)
+    await route.breaker.revert(LATENCY)
     base = milliseconds / 1000 + statistics.median(plain)
     return {
         "p50_error_ms": round((statistics.median(times) - base) * 1e3, 3),
@@ -136,138 +143,148 @@ async def latency_of(way: Way, milliseconds: float, seconds: float) -> Figures:
     }
 
 
-async def bandwidth_of(way: Way, kilobytes: float, seconds: float) -> Figures:
-    """By how many percent a limit of bandwidth is missed."""
-    assert way.breaker is not None
-    await way.breaker.inject(BANDWIDTH, kilobytes)
-    rate, _ = await bulk(way.port, max(2.0, seconds), warm_up=0.5)
-    await way.breaker.revert(BANDWIDTH)
+async def bandwidth_of(route: Route, kilobytes: float, seconds: float) -> Figures:
+    """Return the error of a bandwidth limit, in percent."""
+    assert route.breaker is not None
+    await route.breaker.inject(BANDWIDTH, kilobytes)
+    rate, _ = await bulk(route.port, max(2.0, seconds), warm_up=0.5)
+    await route.breaker.revert(BANDWIDTH)
     return {"error_percent": round((rate / (kilobytes * 1000) - 1) * 100, 2) + 0.0}
 
 
-async def in_turns(places: list[Way], measure: Callable[[Way], Awaitable[Figures]], rounds: int) -> Any:
-    """The same by every way, as often as there are rounds, in turns."""
-    found: dict[str, list[Figures]] = {way.name: [] for way in places}
+async def alternate(routes: list[Route], measure: Callable[[Route], Awaitable[Figures]], rounds: int) -> Any:
+    """Measure every route once per round, in alternation."""
+    rounds_by_route: dict[str, list[Figures]] = {route.name: [] for route in routes}
     for _ in range(rounds):
-        for way in places:
-            found[way.name].append(await measure(way))
-    return found
+        for route in routes:
+            rounds_by_route[route.name].append(await measure(route))
+    return rounds_by_route
 
 
-def measurements(places: list[Way], seconds: float) -> Measurements:
-    """All that the ways have in common, then faults."""
-    breakable = [way for way in places if way.breaker is not None]
+def measurements(routes: list[Route], seconds: float) -> Measurements:
+    """Return the measurements that apply to all routes, followed by those with faults."""
+    breakable = [route for route in routes if route.breaker is not None]
     ids = (REQUEST_WITH_ID, RESPONSE_WITH_ID)
     kinds = {f"HTTP, {count} connections": (REQUEST, RESPONSE, count) for count in CONNECTIONS}
     kinds |= {f"HTTP with ids, {count} connections": (*ids, count) for count in (16, 256)}
     kinds["HTTP with ids in parts, 16 connections"] = (REQUEST_IN_PARTS, RESPONSE_IN_PARTS, 16)
     kinds |= {f"bytes, {count} connections": (PLAIN_REQUEST, PLAIN_RESPONSE, count) for count in (16, 256)}
     kinds["64 bytes, 1 connection"] = (ECHO, ECHO, 1)
-    found: Measurements = {
-        "memory of 1000 connections": ([way for way in places if way.process is not None], memory_of)
-    }  # first: while it is fresh
+    # Memory is measured first, while the processes are fresh.
+    by_name: Measurements = {
+        "memory of 1000 connections": ([route for route in routes if route.process is not None], memory_of)
+    }
     for name, kind in kinds.items():
-        found[name] = (places, lambda way, kind=kind: asked(way, *kind, seconds))
+        by_name[name] = (routes, lambda route, kind=kind: round_trips(route, *kind, seconds))
     for count in (16, 256):
         for name, fault, messages in (
             ("HTTP with ids under a latency of 1 ms", (LATENCY, 1), ids),
             ("HTTP with ids under a limit of 100 kB/s", (BANDWIDTH, 100), ids),
             ("bytes under a latency of 1 ms", (LATENCY, 1), (PLAIN_REQUEST, PLAIN_RESPONSE)),
         ):
-            measure = partial(asked_under, fault=fault, kind=(*messages, count), seconds=seconds)
-            found[f"{name}, {count} connections"] = (breakable, measure)
-    found["bulk"] = (places, lambda way: bulk_of(way, seconds))
+            measure = partial(round_trips_under_fault, fault=fault, kind=(*messages, count), seconds=seconds)
+            by_name[f"{name}, {count} connections"] = (breakable, measure)
+    by_name["bulk"] = (routes, lambda route: bulk_of(route, seconds))
     for milliseconds in LATENCIES:
         name = f"latency of {milliseconds} ms"
-        found[name] = (breakable, lambda way, amount=milliseconds: latency_of(way, amount, seconds))
+        by_name[name] = (breakable, lambda route, amount=milliseconds: latency_of(route, amount, seconds))
     for kilobytes in BANDWIDTHS:
         name = f"limit of {kilobytes} kB/s"
-        found[name] = (breakable, lambda way, amount=kilobytes: bandwidth_of(way, amount, seconds))
-    return found
+        by_name[name] = (breakable, lambda route, amount=kilobytes: bandwidth_of(route, amount, seconds))
+    return by_name
 
 
-def measurements_of_tls(places: list[Way], seconds: float) -> Measurements:
-    """The same for ways with TLS on both sides."""
+def measurements_of_tls(routes: list[Route], seconds: float) -> Measurements:
+    """Return the measurements for routes with TLS on both sides."""
     return {
         f"HTTPS, {count} connections": (
-            places,
-            lambda way, count=count: asked(way, REQUEST_WITH_ID, RESPONSE_WITH_ID, count, seconds),
+            routes,
+            lambda route, count=count: round_trips(route, REQUEST_WITH_ID, RESPONSE_WITH_ID, count, seconds),
         )
         for count in (16, 256)
     }
 
 
-async def measured(wanted: Measurements, rounds: int, only: list[str]) -> Found:
-    """The figures of each way, in turns."""
-    found: Found = {}
-    for name, (those, measure) in wanted.items():
+async def run_measurements(by_name: Measurements, rounds: int, only: list[str]) -> Results:
+    """Run the measurements that `only` selects."""
+    results: Results = {}
+    for name, (routes, measure) in by_name.items():
         if not only or any(words in name for words in only):
-            found[name] = await in_turns(those, measure, 1 if name.startswith("memory") else rounds)
+            results[name] = await alternate(routes, measure, 1 if name.startswith("memory") else rounds)
             print(f"{name}: done, load {machine()['load']}", file=sys.stderr)
-    return found
+    return results
 
 
-def times_of(found: dict[str, list[Figures]], other: str, figure: str) -> str:
-    """Ours divided by another way's in the same round: median, least and greatest."""
-    if other not in found or figure not in found[other][0] or "error" in figure:
+def format_ratio(by_route: dict[str, list[Figures]], other: str, figure: str) -> str:
+    """Format the per-round ratio of raftchaos to another route: median, minimum and maximum."""
+    if other not in by_route or figure not in by_route[other][0] or "error" in figure:
         return ""
-    pairs = zip(found["raftchaos"], found[other], strict=True)
-    ratios = [mine[figure] / its[figure] for mine, its in pairs if its[figure]]
-    return cell(spread([{"times": round(each, 2)} for each in ratios])["times"]) if ratios else ""
+    pairs = zip(by_route["raftchaos"], by_route[other], strict=True)
+    ratios = [
+        own_figures[figure] / other_figures[figure] for own_figures, other_figures in pairs if other_figures[figure]
+    ]
+    return cell(spread([{"times": round(ratio, 2)} for ratio in ratios])["times"]) if ratios else ""
 
 
-def rows(found: Found, names: list[str]) -> list[list[str]]:
-    """The table's rows: of each figure every way's, and ours as times another's."""
+def rows(results: Results, names: list[str]) -> list[list[str]]:
+    """Return a row for each figure, with every route's value and raftchaos's ratios to the others."""
     result = []
-    for measurement, by_way in found.items():
-        spreads = {name: spread(rounds) for name, rounds in by_way.items()}
-        for figure in by_way["raftchaos"][0]:
+    for measurement, by_route in results.items():
+        spreads = {name: spread(rounds) for name, rounds in by_route.items()}
+        for figure in by_route["raftchaos"][0]:
             cells = [cell(spreads[name][figure]) if figure in spreads.get(name, {}) else "" for name in names]
-            ratios = [times_of(by_way, other, figure) for other in names if other != "raftchaos"]
+            ratios = [format_ratio(by_route, other, figure) for other in names if other != "raftchaos"]
             result.append([measurement, figure, *cells, *ratios])
     return result
 
 
 def raft_rows(raft: dict[str, Any]) -> list[list[object]]:
-    """The peers at rest and under load."""
+    """Return the rows for the idle and the loaded cluster."""
     return [
-        [name, f.get("connections", 0), f.get("per_second", 0), f["elections"], f["leaders"], *f["answers"].values()]
-        for name, f in raft.items()
+        [
+            name,
+            phase.get("connections", 0),
+            phase.get("per_second", 0),
+            phase["elections"],
+            phase["leaders"],
+            *phase["answers"].values(),
+        ]
+        for name, phase in raft.items()
     ]
 
 
 async def run(arguments: argparse.Namespace) -> None:
     """Measure everything and print it."""
     facts = machine()
-    async with started([sys.executable, __file__, "--serve"]) as (port, service):
+    async with listening_process([sys.executable, __file__, "--serve"]) as (port, service):
         relay = [sys.executable, __file__, "--relay", str(port)]
-        async with ways(port, relay, arguments.toxiproxy_url, arguments.beside) as places:
-            names = [way.name for way in places]
+        async with open_routes(port, relay, arguments.toxiproxy_url, arguments.beside) as routes:
+            names = [route.name for route in routes]
             if arguments.first:
-                for pid in (os.getpid(), service, *(way.process.pid for way in places if way.process)):
-                    weigh(pid, FIRST)
-            found = await measured(measurements(places, arguments.seconds), arguments.rounds, arguments.only)
-        async with encrypted([sys.executable, __file__, "--serve", "--certificate"]) as places:
-            wanted = measurements_of_tls(places, arguments.seconds)
-            found |= await measured(wanted, arguments.rounds, arguments.only)
-        raft = None if arguments.only else await beside_raft(port, 1000, RAFT_SECONDS)
+                for pid in (os.getpid(), service, *(route.process.pid for route in routes if route.process)):
+                    set_niceness(pid, HIGH_PRIORITY)
+            results = await run_measurements(measurements(routes, arguments.seconds), arguments.rounds, arguments.only)
+        async with open_tls_routes([sys.executable, __file__, "--serve", "--certificate"]) as routes:
+            tls_measurements = measurements_of_tls(routes, arguments.seconds)
+            results |= await run_measurements(tls_measurements, arguments.rounds, arguments.only)
+        raft = None if arguments.only else await measure_raft_under_load(port, 1000, RAFT_SECONDS)
     others = [f"times {name}" for name in names if name != "raftchaos"]
-    tables = [table(["", "", *names, *others], rows(found, names))] if found else []
+    tables = [table(["", "", *names, *others], rows(results, names))] if results else []
     if not arguments.only or any(words in FOLLOWED for words in arguments.only):
-        found[FOLLOWED] = by_protocol(arguments.rounds)
-        costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in found[FOLLOWED].items()]
+        results[FOLLOWED] = by_protocol(arguments.rounds)
+        costs = [[name, *map(cell, spread(rounds).values())] for name, rounds in results[FOLLOWED].items()]
         tables.append(table([FOLLOWED, "us", "us more in a cluster"], costs))
     text = "\n\n".join(tables)
     if raft is None:
-        show({"machine": facts, "after": machine(), **found}, text)
+        show({"machine": facts, "after": machine(), **results}, text)
         return
     head = ["cluster of three", "connections", "requests/s", "elections", "leaders"]
     text += "\n\n" + table([*head, *(f"answer {name}" for name in raft["idle"]["answers"])], raft_rows(raft))
-    show({"machine": facts, "after": machine(), **found, "raft": raft}, text)
+    show({"machine": facts, "after": machine(), **results, "raft": raft}, text)
 
 
 def main() -> None:
-    """The command line."""
+    """Run the benchmark, or one of its helper processes."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=1.0, help="length of one turn")
     parser.add_argument("--rounds", type=int, default=5)
@@ -281,8 +298,8 @@ def main() -> None:
     parser.add_argument("--relay", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--certificate", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(
             serve(arguments.relay, arguments.certificate) if arguments.serve or arguments.relay else run(arguments)

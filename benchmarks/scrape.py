@@ -1,9 +1,9 @@
-"""What a scrape of /metrics costs main, in a large cluster.
+"""Measure the main process's cost of a scrape of /metrics in a large cluster.
 
     python benchmarks/scrape.py [--nodes N] [--tasks N] [--running N] [--rounds N]
 
-The state is that of 500 nodes and 1 000 tasks of which 20 run, each on all nodes: more runs than a cluster takes. It is
-rendered in this process, as main does it.
+The state has 500 nodes and 1,000 tasks, of which 20 are running on all nodes. That is more runs than a cluster accepts.
+The metrics are rendered in this process, as the main process would render them.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=1_000)
     parser.add_argument("--running", type=int, default=20)
     parser.add_argument("--rounds", type=int, default=50)
-    asked = parser.parse_args()
-    source = large_cluster_source(asked.nodes, asked.tasks, asked.running)
+    options = parser.parse_args()
+    source = large_cluster_source(options.nodes, options.tasks, options.running)
     metrics = MetricsExporter(source, FixedClock(), PeerCounters())
     seconds = []
-    for _ in range(asked.rounds + 1):
-        began = time.process_time()
+    for _ in range(options.rounds + 1):
+        started_at = time.process_time()
         text = metrics.text()
-        seconds.append(time.process_time() - began)
+        seconds.append(time.process_time() - started_at)
     series = sum(not line.startswith("#") for line in text.splitlines())
     size = round(len(text) / KIB)
-    first, *later = seconds  # the first reads every ended task
+    first, *later = seconds  # The first scrape decodes every finished task.
     cpu = quantiles(later, 1)
     figures = {"first_ms": round(first * 1e3, 1), **cpu}
-    result = {**vars(asked), "cpu": figures, "series": series, "kib": size, "machine": machine()}
-    bound = max_series(asked.nodes, asked.running, asked.tasks, len(source.replica_metrics().links))
-    row = (asked.nodes, asked.tasks, asked.running, series, bound, size, *figures.values())
+    result = {**vars(options), "cpu": figures, "series": series, "kib": size, "machine": machine()}
+    bound = max_series(options.nodes, options.running, options.tasks, len(source.replica_metrics().links))
+    row = (options.nodes, options.tasks, options.running, series, bound, size, *figures.values())
     head = ("nodes", "tasks", "running", "series", "bound", "KiB", "first ms", "p50", "p90", "p99", "max")
     show(result, table(head, [row]))
 

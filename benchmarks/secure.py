@@ -1,10 +1,10 @@
-"""What TLS between the peers costs: two clusters of three on loopback, one with --insecure, asked in turns.
+"""Measure the cost of TLS between peers, with two three-peer clusters on loopback, one of them --insecure.
 
     python benchmarks/secure.py [--rounds 20]
 
-A round is fifty commits one after another at the leader of each cluster, and one killed leader of each. Both are asked
-over the Unix socket of a peer, so the API's own TLS is not in the figures. `server_us` is the CPU time of all members
-for one commit. `benchmarks/cluster.py` measures the same beside everything else.
+A round is fifty sequential commits at each cluster's leader, and one killed leader in each. Requests use a peer's Unix
+socket, so the figures exclude the API's own TLS. `server_us` is the CPU time of all members per commit.
+`benchmarks/cluster.py` includes the same measurement.
 """
 
 from __future__ import annotations
@@ -31,87 +31,90 @@ from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProces
 
 COMMITS = 50
 WRITE = "/api/v1/nodes/node-1/undrain"
-WAYS: dict[str, tuple[str, ...]] = {"insecure": ("--insecure",), "secure": ()}
+MODES: dict[str, tuple[str, ...]] = {"insecure": ("--insecure",), "secure": ()}
 
 
 @contextlib.contextmanager
 def clusters() -> Iterator[dict[str, Cluster]]:
-    """One of each kind."""
+    """Run one cluster with TLS and one without."""
     with contextlib.ExitStack() as stack:
-        made = {}
-        for way, extra in WAYS.items():
-            made[way] = Cluster(Path(stack.enter_context(tempfile.TemporaryDirectory())), extra)
-            stack.callback(made[way].end)
-            made[way].start(3)
-        yield made
+        by_mode = {}
+        for mode, extra in MODES.items():
+            by_mode[mode] = Cluster(Path(stack.enter_context(tempfile.TemporaryDirectory())), extra)
+            stack.callback(by_mode[mode].end)
+            by_mode[mode].start(3)
+        yield by_mode
 
 
 def commits(peer: PeerProcess) -> list[float]:
-    """Milliseconds of each of many writes through this peer, on one connection."""
+    """Return the milliseconds of each of many writes through this peer, on one connection."""
     address = f"127.0.0.1:{peer.api}"
     path = find_socket(address)
     assert path is not None
-    found = []
+    latencies = []
     with contextlib.closing(BlockingConnection(HttpEndpoint(address, unix_socket=path), timeout=10)) as connection:
         for _ in range(COMMITS):
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             connection.request("POST", WRITE, "{}", {"Content-Type": "application/json"})
             connection.getresponse().read()
-            found.append((time.perf_counter() - began) * 1000)
-    return found
+            latencies.append((time.perf_counter() - started_at) * 1000)
+    return latencies
 
 
 def failover(cluster: Cluster) -> float:
-    """Milliseconds from SIGKILL of the leader to the first write that another peer takes."""
+    """Kill the leader, and return the milliseconds until another peer accepts a write."""
     leader = cluster.leader()
     other = next(peer for peer in cluster.running() if peer is not leader)
-    began = time.perf_counter()
+    started_at = time.perf_counter()
     leader.kill()
     while True:
         with contextlib.suppress(ApiError, OSError):
             other.post(WRITE)
             break
-    took = (time.perf_counter() - began) * 1000
+    elapsed_ms = (time.perf_counter() - started_at) * 1000
     leader.start(extra=cluster.extra)
     cluster.wait_ready(60)
-    return took
+    return elapsed_ms
 
 
 def compare(rounds: int) -> dict[str, dict[str, float]]:
-    """Both in turns."""
-    writes: dict[str, list[float]] = {way: [] for way in WAYS}
-    kills: dict[str, list[float]] = {way: [] for way in WAYS}
-    spent = dict.fromkeys(WAYS, 0.0)
-    with clusters() as made:
+    """Measure both clusters in alternation."""
+    writes: dict[str, list[float]] = {mode: [] for mode in MODES}
+    kills: dict[str, list[float]] = {mode: [] for mode in MODES}
+    cpu_seconds = dict.fromkeys(MODES, 0.0)
+    with clusters() as by_mode:
         for number in range(rounds):
-            order = list(made.items())[:: 1 if number % 2 else -1]  # what one leaves to do must not burden the other
-            for way, cluster in order:
+            # The order alternates, so that one cluster's leftover work does not always slow the other.
+            order = list(by_mode.items())[:: 1 if number % 2 else -1]
+            for mode, cluster in order:
                 leader = cluster.leader()
                 processes = [psutil.Process(peer.pid) for peer in cluster.running()]
                 before = cpu(processes)
-                writes[way] += commits(leader)
-                spent[way] += cpu(processes) - before
-            for way, cluster in order:
-                kills[way].append(failover(cluster))
-    found = {way: _figures(writes[way], kills[way], spent[way]) for way in WAYS}
-    times = {key: round(found["secure"][key] / found["insecure"][key], 2) for key in found["secure"]}
-    return {**found, "secure / insecure": times}
+                writes[mode] += commits(leader)
+                cpu_seconds[mode] += cpu(processes) - before
+            for mode, cluster in order:
+                kills[mode].append(failover(cluster))
+    figures = {mode: _figures(writes[mode], kills[mode], cpu_seconds[mode]) for mode in MODES}
+    ratios = {key: round(figures["secure"][key] / figures["insecure"][key], 2) for key in figures["secure"]}
+    return {**figures, "secure / insecure": ratios}
 
 
-def _figures(writes: list[float], kills: list[float], spent: float) -> dict[str, float]:
+def _figures(writes: list[float], kills: list[float], cpu_seconds: float) -> dict[str, float]:
     return {
         "commit_p50_ms": round(statistics.median(writes), 2),
         "commit_p99_ms": round(statistics.quantiles(writes, n=100)[98], 2),
-        "server_us": round(spent / len(writes) * 1e6),
+        "server_us": round(cpu_seconds / len(writes) * 1e6),
         "failover_p50_ms": round(statistics.median(kills), 1),
         "failover_max_ms": round(max(kills), 1),
     }
 
 
-def rows(found: dict[str, dict[str, float]]) -> str:
-    """As a table."""
-    columns = tuple(found["secure"])
-    return table(("", *columns), [(way, *(each[column] for column in columns)) for way, each in found.items()])
+def rows(by_mode: dict[str, dict[str, float]]) -> str:
+    """Format the figures as a table."""
+    columns = tuple(by_mode["secure"])
+    return table(
+        ("", *columns), [(mode, *(figures[column] for column in columns)) for mode, figures in by_mode.items()]
+    )
 
 
 def main() -> None:

@@ -1,11 +1,11 @@
-"""How much CPU time commands take, as processes of their own, in turns with those of an earlier build.
+"""Measure the CPU time of CLI commands, optionally in alternation with an earlier build.
 
     git clone . /tmp/earlier && git -C /tmp/earlier checkout COMMIT
     python benchmarks/startup.py --against /tmp/earlier [--rounds 9]
 
-All ask one peer of this build on loopback, over its Unix socket. The other build runs with the packages of this one.
-Python's code is compiled before, as an installation does it. Other work on the machine only adds: the least figure of
-many rounds says most.
+All commands talk to one peer of this build over its Unix socket. The other build runs with the packages of this one.
+Bytecode is compiled first, as in an installation. Other load only adds time, so the minimum of many rounds is the most
+reliable figure.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.report import cell, machine, show, spread, table
 from tests.support.processes.cluster_driver import Cluster
 
-HERE = Path(__file__).resolve().parent.parent
+THIS_CHECKOUT = Path(__file__).resolve().parent.parent
 EXPERIMENT = """
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -33,20 +33,20 @@ spec:
 """
 
 
-def took(build: Path, words: list[str], environment: dict[str, str]) -> float:
-    """CPU seconds of a command of this build. Raises SystemExit if it fails."""
+def command_cpu_seconds(build: Path, arguments: list[str], environment: dict[str, str]) -> float:
+    """Run a command of a build and return its CPU seconds. Raises SystemExit if it fails."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    done = subprocess.run(
-        [sys.executable, "-m", "raftchaos.cli.main", *words],
-        cwd=build,  # `python -m` takes the code of the folder in which it starts
+    process = subprocess.run(
+        [sys.executable, "-m", "raftchaos.cli.main", *arguments],
+        cwd=build,  # `python -m` imports from the working directory.
         env=environment,
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    if done.returncode != 0:
-        raise SystemExit(f"{' '.join(words)} of {build} failed: {done.stderr}")
+    if process.returncode != 0:
+        raise SystemExit(f"{' '.join(arguments)} of {build} failed: {process.stderr}")
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime
 
@@ -57,7 +57,7 @@ def main() -> None:
     parser.add_argument("--against", type=Path, help="folder of another build")
     parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
-    builds = {"this build": HERE} | ({"the other build": options.against} if options.against else {})
+    builds = {"this build": THIS_CHECKOUT} | ({"the other build": options.against} if options.against else {})
     result: dict[str, list[dict[str, float]]] = {}
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "experiment.yaml"
@@ -73,18 +73,19 @@ def main() -> None:
             cluster.start(1)
             environment = {**os.environ, "RAFTCHAOS_PEER": f"127.0.0.1:{cluster['node-1'].api}"}
             environment |= {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(Path(folder) / "compiled")}
-            for counts in range(options.rounds + 1):  # the first round compiles
+            for round_number in range(options.rounds + 1):  # the first round compiles
                 for name, build in builds.items():
                     figures = {
-                        command: round(took(build, words, environment), 3) for command, words in commands.items()
+                        command: round(command_cpu_seconds(build, arguments, environment), 3)
+                        for command, arguments in commands.items()
                     }
-                    if counts:
+                    if round_number:
                         result.setdefault(name, []).append(figures)
         finally:
             cluster.end()
     rows = {name: spread(rounds) for name, rounds in result.items()}
-    shown = [(name, *(cell(each[command]) for command in commands)) for name, each in rows.items()]
-    show({"machine": machine(), "seconds": rows}, table(("CPU seconds", *commands), shown))
+    table_rows = [(name, *(cell(spreads[command]) for command in commands)) for name, spreads in rows.items()]
+    show({"machine": machine(), "seconds": rows}, table(("CPU seconds", *commands), table_rows))
 
 
 if __name__ == "__main__":

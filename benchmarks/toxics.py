@@ -1,10 +1,10 @@
-"""How long a caller of toxiproxy's API waits for a toxic to change, with many records in the undo journal.
+"""Measure the latency of changing a toxic through the toxiproxy API, with a large undo journal.
 
     python benchmarks/toxics.py [--records 0 1000] [--changes 300] [--first]
 
-Once with the peer's data on the disk, and once in memory (/dev/shm), where a sync costs nothing: a change waits for
-none, as the undo record of the toxic holds for all its values. The processor time is main's, and tells also on a busy
-machine. `--first`, as root, lets client and peer go before all others there while they are measured.
+It runs once with the peer's data on disk and once in memory (/dev/shm), where a sync is free. A change should not wait
+for a sync, since the toxic's undo record covers all its values. The CPU time is that of the main process, and is
+meaningful even on a busy machine. As root, `--first` gives the client and the peer real-time priority.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Caller:
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
 
     def post(self, path: str, body: dict[str, Any]) -> None:
-        """Raises RuntimeError with the answer if it is an error."""
+        """Send a POST request. Raises RuntimeError with the response if it is an error."""
         self._connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
         answer = self._connection.getresponse()
         text = answer.read().decode()
@@ -49,14 +49,14 @@ class Caller:
             raise RuntimeError(text)
 
     def change(self, latency: int) -> float:
-        """Seconds until the toxic has another latency."""
-        began = time.perf_counter()
+        """Change the toxic's latency and return the seconds that it took."""
+        started_at = time.perf_counter()
         self.post("/proxies/web/toxics/slow", {"attributes": {"latency": latency}})
-        return time.perf_counter() - began
+        return time.perf_counter() - started_at
 
 
 def fill(data_dir: Path, pid: int, records: int) -> None:
-    """Open records that stand for the life of the peer, as those of other toxics do."""
+    """Add open undo records that last as long as the peer, like those of other toxics."""
     journal = UndoJournal(data_dir)
     step = {"do": "proxy.revert", "fault": 0, "socket": str(data_dir / "nobody.sock"), "key": "toxiproxy.other#0@web"}
     with journal.lock(30):
@@ -66,22 +66,22 @@ def fill(data_dir: Path, pid: int, records: int) -> None:
 
 
 @contextlib.contextmanager
-def before_others(processes: list[psutil.Process]) -> Iterator[None]:
-    """At real-time priority. Raises PermissionError for who may not."""
+def real_time_priority(processes: list[psutil.Process]) -> Iterator[None]:
+    """Run the processes at real-time priority. Raises PermissionError without the privilege."""
 
-    def put(policy: int, priority: int) -> None:
+    def set_policy(policy: int, priority: int) -> None:
         for thread in [thread for process in processes for thread in process.threads()]:
             os.sched_setscheduler(thread.id, policy, os.sched_param(priority))
 
-    put(os.SCHED_RR, 1)
+    set_policy(os.SCHED_RR, 1)
     try:
         yield
     finally:
-        put(os.SCHED_OTHER, 0)
+        set_policy(os.SCHED_OTHER, 0)
 
 
-async def measured(parent: str | None, records: int, changes: int, *, first: bool = False) -> dict[str, float]:
-    """The times of one peer."""
+async def measure(parent: str | None, records: int, changes: int, *, first: bool = False) -> dict[str, float]:
+    """Start a peer and measure changes of a toxic."""
     with tempfile.TemporaryDirectory(dir=parent, prefix="rc-") as folder:
         peer = PeerProcess("bench", Path(folder))
         port = free_port()
@@ -91,7 +91,7 @@ async def measured(parent: str | None, records: int, changes: int, *, first: boo
             await peer.wait_ready()
             await asyncio.to_thread(fill, peer.data_dir, peer.pid, records)
             main = psutil.Process(peer.pid)
-            with before_others([psutil.Process(), main, *main.children()]) if first else contextlib.nullcontext():
+            with real_time_priority([psutil.Process(), main, *main.children()]) if first else contextlib.nullcontext():
                 return await asyncio.to_thread(_changes, port, changes, main)
         finally:
             await peer.stop()
@@ -106,8 +106,8 @@ def _changes(port: int, changes: int, main: psutil.Process) -> dict[str, float]:
     before = main.cpu_times()
     seconds = [caller.change(number) for number in range(changes)]
     after = main.cpu_times()
-    used = after.user + after.system - before.user - before.system
-    return {**quantiles(seconds), "cpu_ms": round(used / changes * 1e3, 2)}
+    cpu_seconds = after.user + after.system - before.user - before.system
+    return {**quantiles(seconds), "cpu_ms": round(cpu_seconds / changes * 1e3, 2)}
 
 
 def main() -> None:
@@ -116,16 +116,16 @@ def main() -> None:
     parser.add_argument("--records", type=int, nargs="+", default=[0, 1_000])
     parser.add_argument("--changes", type=int, default=300)
     parser.add_argument("--first", action="store_true")
-    asked = parser.parse_args()
+    options = parser.parse_args()
     rows = []
-    found = {}
-    for where, parent in FOLDERS.items():
-        for records in asked.records:
-            figures = asyncio.run(measured(parent, records, asked.changes, first=asked.first))
-            found[f"{where}, {records}"] = figures
-            rows.append((where, records, *figures.values()))
+    results = {}
+    for storage, parent in FOLDERS.items():
+        for records in options.records:
+            figures = asyncio.run(measure(parent, records, options.changes, first=options.first))
+            results[f"{storage}, {records}"] = figures
+            rows.append((storage, records, *figures.values()))
     head = ("data", "records", "p50 ms", "p90", "p99", "max", "CPU ms")
-    show({**vars(asked), "changes_ms": found, "machine": machine()}, table(head, rows))
+    show({**vars(options), "changes_ms": results, "machine": machine()}, table(head, rows))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,9 @@
-"""Calls of toxiproxy's API at a peer and at toxiproxy itself, in turns.
+"""Compare the latency of toxiproxy API calls at a peer and at toxiproxy itself.
 
     python benchmarks/toxiproxy.py --server PATH [--calls 300] [--starts 3] [--first]
 
-PATH is `toxiproxy-server`. Times are medians in milliseconds, as a client on one connection waits; the processor time
-is that of all processes of the server. `--first`, as root, lets client and servers go before all others on a busy
-machine.
+PATH is `toxiproxy-server`. Times are medians in milliseconds, as a client on one connection sees them. The CPU time
+covers all processes of the server. As root, `--first` gives the client and the servers real-time priority.
 """
 
 from __future__ import annotations
@@ -42,37 +41,37 @@ CALLS: dict[str, tuple[str, str, object]] = {
 
 
 class Server:
-    """One of the two, with what was measured of it."""
+    """A server under test, with a connection to its API."""
 
     def __init__(self, child: LoggedProcess, port: int) -> None:
         self._child = child
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
 
     def call(self, method: str, path: str, body: object) -> tuple[float, float]:
-        """Seconds until the answer, and of processor time. Raises RuntimeError with an answer that is an error."""
+        """Return a call's latency and CPU time in seconds. Raises RuntimeError on an error status."""
         threads = self._threads()
-        used = _used(threads)
-        began = time.perf_counter()
+        cpu_before = _cpu_seconds(threads)
+        started_at = time.perf_counter()
         self._connection.request(method, path, None if body is None else json.dumps(body).encode())
         answer = self._connection.getresponse()
         text = answer.read()
-        waited = time.perf_counter() - began
+        latency = time.perf_counter() - started_at
         if answer.status >= 300:
             raise RuntimeError(text.decode())
-        return waited, _used(threads) - used
+        return latency, _cpu_seconds(threads) - cpu_before
 
-    def first_answer(self, began: float) -> tuple[float, float]:
-        """The same from the start of the process until it has created a proxy."""
-        while time.perf_counter() - began < 60:
+    def first_answer(self, started_at: float) -> tuple[float, float]:
+        """Return the time and the CPU time from the start of the process until it has created a proxy."""
+        while time.perf_counter() - started_at < 60:
             try:
                 self.call(*CALLS["create a proxy"])
             except ConnectionError:
                 self._connection.close()
                 time.sleep(0.005)
             else:
-                found = time.perf_counter() - began, _used(self._threads())
+                timings = time.perf_counter() - started_at, _cpu_seconds(self._threads())
                 self.call(*CALLS["delete the proxy"])
-                return found
+                return timings
         raise TimeoutError(self._child.log_tail())
 
     def _threads(self) -> list[Path]:
@@ -86,34 +85,36 @@ class Server:
         return threads
 
 
-def _used(threads: list[Path]) -> float:
-    used = 0
+def _cpu_seconds(threads: list[Path]) -> float:
+    nanoseconds = 0
     for thread in threads:
         with contextlib.suppress(OSError):
-            used += int(thread.read_text().split()[0])
-    return used / 1e9
+            nanoseconds += int(thread.read_text().split()[0])
+    return nanoseconds / 1e9
 
 
 Figures = dict[tuple[str, str], list[tuple[float, float]]]
-"""By call and server."""
+"""The pairs of latency and CPU time, by call and server."""
 
 
 @contextlib.asynccontextmanager
-async def started(name: str, program: str, figures: Figures) -> AsyncIterator[Server]:
-    """A new server that has answered."""
+async def running_server(name: str, program: str, figures: Figures) -> AsyncIterator[Server]:
+    """Start a server and yield it once it responds."""
     with tempfile.TemporaryDirectory(prefix="rc-") as folder:
         port = free_port()
         child = LoggedProcess(name, [], Path(folder, "log"))
         if name == "raftchaos":
             child = PeerProcess("bench", Path(folder))
             child.arguments += ["--toxiproxy-listen", f"127.0.0.1:{port}"]
-        else:  # a child is Python, which becomes the server
+        else:  # The child starts as Python and then executes the server.
             child.arguments = ["-S", "-c", f"import os; os.execv({program!r}, ['toxiproxy', '-port', '{port}'])"]
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         await child.start()
         try:
             server = Server(child, port)
-            figures["start, until a proxy is created", name].append(await asyncio.to_thread(server.first_answer, began))
+            figures["start, until a proxy is created", name].append(
+                await asyncio.to_thread(server.first_answer, started_at)
+            )
             yield server
         finally:
             await child.stop()
@@ -125,18 +126,21 @@ def _calls(servers: dict[str, Server], calls: int, figures: Figures) -> None:
             for call, request in CALLS.items():
                 figures[call, name].append(server.call(*request))
     for name, server in servers.items():
-        many = [{**_PROXY, "name": f"p{number}", "listen": f"127.0.0.1:{free_port()}"} for number in range(PROXIES)]
-        figures[f"populate {PROXIES} proxies", name].append(server.call("POST", "/populate", many))
-        figures["the same again", name].append(server.call("POST", "/populate", many))
+        proxies = [{**_PROXY, "name": f"p{number}", "listen": f"127.0.0.1:{free_port()}"} for number in range(PROXIES)]
+        figures[f"populate {PROXIES} proxies", name].append(server.call("POST", "/populate", proxies))
+        figures["the same again", name].append(server.call("POST", "/populate", proxies))
         figures["reset them", name].append(server.call("POST", "/reset", None))
 
 
-async def measured(program: str, calls: int, starts: int) -> Figures:
-    """Of both."""
+async def measure(program: str, calls: int, starts: int) -> Figures:
+    """Measure both servers."""
     figures: Figures = defaultdict(list)
     for _ in range(starts):
-        async with started("toxiproxy", program, figures) as theirs, started("raftchaos", "", figures) as ours:
-            await asyncio.to_thread(_calls, {"toxiproxy": theirs, "raftchaos": ours}, calls // starts, figures)
+        async with (
+            running_server("toxiproxy", program, figures) as toxiproxy,
+            running_server("raftchaos", "", figures) as peer,
+        ):
+            await asyncio.to_thread(_calls, {"toxiproxy": toxiproxy, "raftchaos": peer}, calls // starts, figures)
     return figures
 
 
@@ -147,20 +151,20 @@ def main() -> None:
     parser.add_argument("--calls", type=int, default=300)
     parser.add_argument("--starts", type=int, default=3)
     parser.add_argument("--first", action="store_true")
-    asked = parser.parse_args()
-    if asked.first:
+    options = parser.parse_args()
+    if options.first:
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
-    figures = asyncio.run(measured(asked.server, asked.calls, asked.starts))
+    figures = asyncio.run(measure(options.server, options.calls, options.starts))
     medians = {
         call: [
-            round(1e3 * statistics.median(one[which] for one in figures[call, name]), 2)
-            for which in (0, 1)
+            round(1e3 * statistics.median(sample[column] for sample in figures[call, name]), 2)
+            for column in (0, 1)
             for name in ("toxiproxy", "raftchaos")
         ]
         for call, _ in figures
     }
     head = ("ms", "toxiproxy", "raftchaos", "CPU: toxiproxy", "CPU: raftchaos")
-    show({"ms": medians, "machine": machine()}, table(head, [(call, *found) for call, found in medians.items()]))
+    show({"ms": medians, "machine": machine()}, table(head, [(call, *values) for call, values in medians.items()]))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the benchmark of the proxy sends: a service, and closed loops and bulk against it, on uvloop."""
+"""The traffic of the proxy benchmark: a service, closed-loop clients and bulk transfers, on uvloop."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ REQUEST = b"GET /item/42 HTTP/1.1\r\nHost: localhost:8080\r\nUser-Agent: bench/1
 BODY = b"x" * 64
 RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s" % (len(BODY), BODY)
 ID = b"0" * 32
-"""Stands for a number that is new in each message."""
+"""The placeholder for an ID that is unique in each message."""
 REQUEST_WITH_ID = REQUEST[:-2] + b"traceparent: 00-%s-00f067aa0ba902b7-01\r\n\r\n" % ID
 RESPONSE_WITH_ID = RESPONSE.replace(b"\r\n", b"\r\nX-Request-Id: %s\r\n" % ID, 1)
 CUT = b"|cut|"
-"""Where a message is cut in two, each half with a read of its own."""
+"""The marker at which a message is split into two separate writes."""
 REQUEST_IN_PARTS = REQUEST_WITH_ID.replace(b"GET", b"POST", 1)[:-2] + b"Content-Length: 2\r\n\r\n" + CUT + b"{}"
 RESPONSE_IN_PARTS = RESPONSE_WITH_ID.replace(BODY, CUT + BODY)
 PLAIN_REQUEST = b"\x00" + REQUEST[1:]
 PLAIN_RESPONSE = b"\x00" + RESPONSE[1:]
 ECHO = b"E" * 64
 BULK = b"B" * (256 * 1024)
-_CONNECTS = 64  # at a time
-_PATIENCE = 30.0
+_CONCURRENT_CONNECTS = 64
+_TIMEOUT_SECONDS = 30.0
 _numbers = itertools.count(1)
 
 
-def numbered(message: bytes) -> bytes:
-    """The message with an id of its own, if it has a place for one."""
+def with_unique_id(message: bytes) -> bytes:
+    """Replace the message's ID placeholder, if any, with a unique ID."""
     return message.replace(ID, b"%032x" % next(_numbers)) if ID in message else message
 
 
-def sent(transport: asyncio.Transport, message: bytes) -> None:
-    """Send a message, its second half in the next turn of the loop."""
+def send_message(transport: asyncio.Transport, message: bytes) -> None:
+    """Send a message. The part after `CUT` is sent in the next iteration of the event loop."""
     first, _, second = message.partition(CUT)
     transport.write(first)
     if second:
@@ -45,7 +45,7 @@ def sent(transport: asyncio.Transport, message: bytes) -> None:
 
 
 class ServiceSide(asyncio.Protocol):
-    """Answers each whole request; echoes what begins with `E`; sends bulk to what begins with `B`."""
+    """The service. It answers requests, echoes data that starts with `E`, and streams bulk data after `B`."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -57,10 +57,10 @@ class ServiceSide(asyncio.Protocol):
         elif data[:1] == b"B":
             self.resume_writing()
         elif data[:1] in b"P{":
-            if data[-1:] == b"}":  # the body has come
-                sent(self.transport, numbered(RESPONSE_IN_PARTS))
+            if data[-1:] == b"}":  # The body is complete.
+                send_message(self.transport, with_unique_id(RESPONSE_IN_PARTS))
         elif b"traceparent" in data:
-            self.transport.write(numbered(RESPONSE_WITH_ID))
+            self.transport.write(with_unique_id(RESPONSE_WITH_ID))
         else:
             self.transport.write(RESPONSE if data[:1] == b"G" else PLAIN_RESPONSE)
 
@@ -74,8 +74,11 @@ class ServiceSide(asyncio.Protocol):
 
 
 class Load(asyncio.Protocol):
-    """Sends a message, waits for `size` bytes and a pause, and sends it again. Pauses are drawn, with this mean in
-    seconds: after equal ones requests that once met would stay together, and wait for each other."""
+    """A closed-loop client that sends a message, waits for `size` bytes, pauses, and repeats.
+
+    Pauses are random with a mean of `pause` seconds. With equal pauses, requests that once collided would stay
+    synchronized and keep waiting for each other.
+    """
 
     def __init__(self, message: bytes, size: int, times: list[float], pause: float = 0.0) -> None:
         self.message = message
@@ -91,15 +94,16 @@ class Load(asyncio.Protocol):
 
     def send(self) -> None:
         if not self.transport.is_closing():
-            message = numbered(self.message)
-            self.missing, self.sent = self.size, time.perf_counter()
-            sent(self.transport, message)
+            message = with_unique_id(self.message)
+            self.missing = self.size
+            self.sent_at = time.perf_counter()
+            send_message(self.transport, message)
 
     def data_received(self, data: bytes) -> None:
         self.missing -= len(data)
         if self.missing <= 0:
             self.answered = True
-            self.times.append(time.perf_counter() - self.sent)
+            self.times.append(time.perf_counter() - self.sent_at)
             if self.pause:
                 asyncio.get_running_loop().call_later(self.pause * random.uniform(0.5, 1.5), self.send)
             else:
@@ -110,12 +114,12 @@ class Load(asyncio.Protocol):
 
 
 class Drain(asyncio.BufferedProtocol):
-    """Asks for bulk and counts it; the last arrival is remembered, so that a rate is not that of half a chunk."""
+    """A client that counts bulk data. It records the last arrival time, so that rates cover whole chunks."""
 
     def __init__(self) -> None:
         self.received = 0
         self.at = 0.0
-        self.began = asyncio.Event()
+        self.receiving = asyncio.Event()
         self._buffer = bytearray(1 << 20)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -126,15 +130,15 @@ class Drain(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self.received += nbytes
-        self.began.set()
+        self.receiving.set()
         self.at = time.perf_counter()
 
 
 class RelaySide(asyncio.Protocol):
-    """One end of a bare relay: what a proxy on this loop costs at least."""
+    """An endpoint of a bare relay, which shows the minimum cost of a proxy on this event loop."""
 
     def __init__(self, service: int, client: RelaySide | None = None) -> None:
-        """`service`: the port to which it leads; `client`: the other end, if this one is the service's."""
+        """Relay to the port `service`. On the service's side, `client` is the opposite endpoint."""
         self.service = service
         self.other = client
         self.early: list[bytes] = []
@@ -145,7 +149,9 @@ class RelaySide(asyncio.Protocol):
         if self.other is None:
             self.reaching = asyncio.get_running_loop().create_task(self.reach())
             return
-        self.other.other, self.write, self.other.write = self, self.other.transport.write, self.transport.write
+        self.other.other = self
+        self.write = self.other.transport.write
+        self.other.write = self.transport.write
         self.transport.writelines(self.other.early)
 
     async def reach(self) -> None:
@@ -161,8 +167,10 @@ class RelaySide(asyncio.Protocol):
 
 
 async def serve(relayed: int | None = None, certificate: str | None = None) -> None:
-    """The service process, over TLS if it has a certificate, or a bare relay to the service at this port; prints its
-    port."""
+    """Run the service, or a bare relay to the port `relayed`, and print the listening port.
+
+    It uses TLS if a certificate is given.
+    """
     loop = asyncio.get_running_loop()
     side = ServiceSide if relayed is None else lambda: RelaySide(relayed)
     tls = None
@@ -174,7 +182,7 @@ async def serve(relayed: int | None = None, certificate: str | None = None) -> N
     await server.serve_forever()
 
 
-async def opened(
+async def open_clients(
     port: int,
     connections: int,
     message: bytes,
@@ -185,38 +193,40 @@ async def opened(
     pause: float = 0,
     tls: ssl.SSLContext | None = None,
 ) -> list[Load]:
-    """So many loops, begun over `spread` seconds, each with a pause after each round trip; all have had an answer, for
-    a proxy still connects when its client has been connected. Those that wait very long are told on stderr.
+    """Open closed-loop clients over `spread` seconds, and wait until each has had a response.
+
+    The wait is needed because a proxy may still be connecting upstream after it has accepted a client. Clients that
+    time out are reported on stderr.
     """
     loop = asyncio.get_running_loop()
-    found: list[Load] = []
-    while len(found) < connections:
-        count = 1 if spread else min(_CONNECTS, connections - len(found))
-        made = [
+    clients: list[Load] = []
+    while len(clients) < connections:
+        count = 1 if spread else min(_CONCURRENT_CONNECTS, connections - len(clients))
+        attempts = [
             loop.create_connection(lambda: Load(message, size, times, pause), "127.0.0.1", port, ssl=tls)
             for _ in range(count)
         ]
-        found += [protocol for _, protocol in await asyncio.gather(*made)]
+        clients += [protocol for _, protocol in await asyncio.gather(*attempts)]
         if spread:
             await asyncio.sleep(spread / connections)
-    end = time.monotonic() + _PATIENCE
-    while not all(each.answered for each in found):
-        if time.monotonic() > end:
-            missing = sum(not each.answered for each in found)
-            print(f"{missing} of {connections} connections had no answer in {_PATIENCE:g} s", file=sys.stderr)
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    while not all(client.answered for client in clients):
+        if time.monotonic() > deadline:
+            missing = sum(not client.answered for client in clients)
+            print(f"{missing} of {connections} connections had no answer in {_TIMEOUT_SECONDS:g} s", file=sys.stderr)
             break
         await asyncio.sleep(0.01)
-    return found
+    return clients
 
 
-async def close(loops: list[Load]) -> None:
-    """End them. Raises SystemExit if one had ended by itself: then nothing else is true, either."""
-    broken = sum(each.broken for each in loops)
-    for each in loops:
-        each.transport.abort()
+async def close(clients: list[Load]) -> None:
+    """Close the clients. Raises SystemExit if a connection broke, since that invalidates the figures."""
+    broken = sum(client.broken for client in clients)
+    for client in clients:
+        client.transport.abort()
     await asyncio.sleep(0.05)
     if broken:
-        raise SystemExit(f"{broken} of {len(loops)} connections broke")
+        raise SystemExit(f"{broken} of {len(clients)} connections broke")
 
 
 async def load(
@@ -231,24 +241,23 @@ async def load(
     cpu: Callable[[], float] = float,
     tls: ssl.SSLContext | None = None,
 ) -> tuple[list[float], float]:
-    """Round-trip times, in seconds, of a closed loop on so many connections; see `opened`. And what `cpu` has grown by
-    meanwhile."""
+    """Run a closed-loop load, and return the round-trip times in seconds and the increase of `cpu`."""
     times: list[float] = []
-    loops = await opened(port, connections, message, size, times, spread=spread, pause=pause, tls=tls)
+    clients = await open_clients(port, connections, message, size, times, spread=spread, pause=pause, tls=tls)
     await asyncio.sleep(seconds / 10)
     times.clear()
     before = cpu()
     await asyncio.sleep(seconds)
     result = list(times), cpu() - before
-    await close(loops)
+    await close(clients)
     return result
 
 
 async def bulk(port: int, seconds: float, warm_up: float | None = None) -> tuple[float, int]:
-    """Bytes a second from the service on one connection, and all bytes that came."""
+    """Return the bytes per second of a bulk transfer on one connection, and the total bytes received."""
     transport, drain = await asyncio.get_running_loop().create_connection(Drain, "127.0.0.1", port)
     async with asyncio.timeout(10):
-        await drain.began.wait()
+        await drain.receiving.wait()
     await asyncio.sleep(seconds / 10 if warm_up is None else warm_up)
     before = drain.received
     begin = drain.at

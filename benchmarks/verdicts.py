@@ -1,8 +1,8 @@
-"""How often `core/evaluation/slo.py` calls a healthy service broken, how soon a sick one, beside other tools' rules.
+"""Compare the SLO evaluation with other tools' rules: false alarms and detection delays.
 
     python benchmarks/verdicts.py [--runs 2000] [--only false|delays|hiccups|well]
 
-On simulated traffic; the promise is that at most 1 % of requests fail.
+It runs `core/evaluation/slo.py` on simulated traffic, with the objective that at most 1 % of requests fail.
 """
 
 from __future__ import annotations
@@ -26,40 +26,43 @@ from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.model.state.resolved import ResolvedProbe
 
 Array = NDArray[np.float64]
-PROMISE = 0.01
+ALLOWED_ERROR_SHARE = 0.01
 RATES = (2, 50, 2000)
-CALM = 300  # seconds at half the promise before a fault
+BASELINE_SECONDS = 300  # Seconds at half the allowed error share before a fault.
 LENGTH = 600  # seconds of an experiment
 KINDS = ("constant", "overdispersed", "drift", "rhythm", "bursts", "outages")
 RULES = ("one reading", "three in a row", "30 s mean", "SPRT")
 RNG = np.random.default_rng(7)
 
 
-class Broken:
-    """What the leader asks about a step with a share of requests (`core/evaluation/slo.py`)."""
+class ObjectiveMonitor:
+    """The leader's evaluation of an error-share objective during a step (`core/evaluation/slo.py`)."""
 
     def __init__(self, hiccup: int = DEFAULT_HICCUP_SECONDS) -> None:
-        probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": PROMISE}, hiccup_seconds=hiccup)
-        (self._promise,) = objectives_for(probe, None, ALPHA)
+        probe = ResolvedProbe("shop", "traffic", {}, {"errorShareBelow": ALLOWED_ERROR_SHARE}, hiccup_seconds=hiccup)
+        (self._objective,) = objectives_for(probe, None, ALPHA)
         self._ms = 0
 
-    def see(self, requests: float, bad: float) -> bool:
-        """Whether it is certain after one more second."""
-        self._promise.observe(Measurement(self._ms, self._ms + 1000, requests, bad))
+    def observe(self, requests: float, bad: float) -> bool:
+        """Add one second of traffic, and return whether a breach is now certain."""
+        self._objective.observe(Measurement(self._ms, self._ms + 1000, requests, bad))
         self._ms += 1000
-        return bool(self._promise.breach(self._ms, has_ended=False))
+        return bool(self._objective.breach(self._ms, has_ended=False))
 
-    def well(self) -> bool:
-        """Whether the service counts as healthy."""
-        return bool(self._promise.status(self._ms).holds)
+    def is_healthy(self) -> bool:
+        """Return whether the service counts as healthy."""
+        return bool(self._objective.status(self._ms).holds)
 
-    def ends(self) -> bool:
-        """Whether the step has broken the service, now that it is over."""
-        return bool(self._promise.breach(self._ms, has_ended=True))
+    def is_breached_at_end(self) -> bool:
+        """Return whether the objective counts as breached when the step ends."""
+        return bool(self._objective.breach(self._ms, has_ended=True))
 
 
 def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> tuple[Array, Array]:
-    """Requests and failed ones of runs x seconds; `share` is the mean, in drift and rhythm the highest."""
+    """Return the requests and the failures, each of shape (runs, seconds).
+
+    `share` is the mean error share, or the highest one for "drift" and "rhythm".
+    """
     length = LENGTH + calm
     ramp = np.linspace(0, 1, length)
     wave = 0.5 - 0.5 * np.cos(np.linspace(0, 2 * np.pi, length))
@@ -68,115 +71,138 @@ def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> t
     if kind == "drift":
         rates = rate * (0.5 + ramp)
         shares = shares * (0.2 + 0.8 * ramp)
-    elif kind == "rhythm":  # a day in ten minutes: nine times the traffic at noon, five times the share
+    # A day in ten minutes, with nine times the traffic and five times the share at noon.
+    elif kind == "rhythm":
         rates = rate * (0.2 + 1.6 * wave)
         shares = shares * (0.2 + 0.8 * wave)
-    elif kind == "overdispersed":  # the share of each second is drawn anew, and varies as much as its mean
+    # Each second's share is drawn independently, with a deviation as large as its mean.
+    elif kind == "overdispersed":
         shares = RNG.beta(1, 1 / share - 1, shares.shape)
-    elif kind in ("bursts", "outages"):  # 20 % fail for 3 s on average, or all for 2 s; nothing in between
+    # Either 20 % fail for 3 s on average or all for 2 s, and none in between.
+    elif kind in ("bursts", "outages"):
         level, mean = (0.2, 3) if kind == "bursts" else (1.0, 2)
-        part = share / level
-        bad = RNG.random(runs) < part
+        bad_time_share = share / level
+        bad = RNG.random(runs) < bad_time_share
         for second in range(length):
             shares[:, second] = level * bad
-            dice = RNG.random(runs)
-            bad = np.where(bad, dice > 1 / mean, dice < part / (1 - part) / mean)
-    shares[:, :calm] = PROMISE / 2
+            draws = RNG.random(runs)
+            bad = np.where(bad, draws > 1 / mean, draws < bad_time_share / (1 - bad_time_share) / mean)
+    shares[:, :calm] = ALLOWED_ERROR_SHARE / 2
     requests = RNG.poisson(rates, shares.shape)
     return requests.astype(float), RNG.binomial(requests, shares).astype(float)
 
 
-def ours(requests: Array, failed: Array, make: Callable[[], Broken], since: int = 0) -> Array:
-    """After how many seconds this is sure, if it looks from `since` on; infinite if never."""
-    found = np.full(len(requests), np.inf)
+def our_alarm_times(requests: Array, failed: Array, make: Callable[[], ObjectiveMonitor], since: int = 0) -> Array:
+    """Return the second of each run at which a breach is certain, or infinity. Observation starts at `since`."""
+    alarm_times = np.full(len(requests), np.inf)
     for run, cells in enumerate(np.dstack((requests, failed)).tolist()):
-        watch = make()
-        sure = (second + 1 for second, cell in enumerate(cells) if second >= since and watch.see(*cell))
-        found[run] = next(sure, LENGTH + CALM if watch.ends() else np.inf)
-    return found
+        monitor = make()
+        alarms = (second + 1 for second, cell in enumerate(cells) if second >= since and monitor.observe(*cell))
+        alarm_times[run] = next(alarms, LENGTH + BASELINE_SECONDS if monitor.is_breached_at_end() else np.inf)
+    return alarm_times
 
 
 def healthy(requests: Array, failed: Array) -> Array:
-    """After how many seconds a service counts as healthy."""
-    found = np.full(len(requests), np.inf)
+    """Return the second of each run at which the service counts as healthy."""
+    times = np.full(len(requests), np.inf)
     for run, cells in enumerate(np.dstack((requests, failed)).tolist()):
-        watch = Broken()
-        found[run] = next((second + 1 for second, cell in enumerate(cells) if watch.see(*cell) or watch.well()), np.inf)
-    return found
+        monitor = ObjectiveMonitor()
+        times[run] = next(
+            (second + 1 for second, cell in enumerate(cells) if monitor.observe(*cell) or monitor.is_healthy()), np.inf
+        )
+    return times
 
 
-def others(requests: Array, failed: Array, start: int = 0) -> Iterator[Array]:
-    """The same of `RULES`; the last tells the promise from twice its share, with a risk of 1 % each. Alarms before
-    `start` do not count."""
-    over = failed > PROMISE * requests
-    excess = np.cumsum(failed - PROMISE * requests, axis=1)
-    three, mean, sure = (np.zeros_like(over) for _ in range(3))
+def other_alarm_times(requests: Array, failed: Array, start: int = 0) -> Iterator[Array]:
+    """Yield the alarm times of each rule in `RULES`, ignoring alarms before `start`.
+
+    The SPRT distinguishes the allowed share from twice that share, with both error rates at 1 %.
+    """
+    over = failed > ALLOWED_ERROR_SHARE * requests
+    excess = np.cumsum(failed - ALLOWED_ERROR_SHARE * requests, axis=1)
+    three, mean, sprt = (np.zeros_like(over) for _ in range(3))
     three[:, 2:] = over[:, 2:] & over[:, 1:-1] & over[:, :-2]
     mean[:, 30:] = excess[:, 30:] - excess[:, :-30] > 1e-9
-    steps = failed * np.log(2) + (requests - failed) * np.log((1 - 2 * PROMISE) / (1 - PROMISE))
+    steps = failed * np.log(2) + (requests - failed) * np.log((1 - 2 * ALLOWED_ERROR_SHARE) / (1 - ALLOWED_ERROR_SHARE))
     ratio = np.zeros(len(over))
-    enough = np.log(99)
+    threshold = np.log(99)
     for second in range(over.shape[1]):
-        ratio = np.where(np.abs(ratio) >= enough, 0, ratio) + steps[:, second]  # decided: it begins anew
-        sure[:, second] = ratio >= enough
-    for hits in (over, three, mean, sure):
+        # The test restarts after each decision.
+        ratio = np.where(np.abs(ratio) >= threshold, 0, ratio) + steps[:, second]
+        sprt[:, second] = ratio >= threshold
+    for hits in (over, three, mean, sprt):
         yield np.where(hits[:, start:].any(1), hits[:, start:].argmax(1) + start + 1.0, np.inf)
 
 
-def share(found: Array) -> str:
-    """How many runs were aborted, %."""
-    return f"{100 * np.isfinite(found).mean():.2g}".replace("1e+02", "100")
+def share(alarm_times: Array) -> str:
+    """Format the percentage of runs that were aborted."""
+    return f"{100 * np.isfinite(alarm_times).mean():.2g}".replace("1e+02", "100")
 
 
-def seconds(found: Array) -> str:
-    """The 50th and the 95th percentile."""
-    return " / ".join(f"{value:.0f}" for value in np.percentile(found, (50, 95), method="higher")).replace("inf", "–")
+def seconds(times: Array) -> str:
+    """Format the 50th and the 95th percentile."""
+    return " / ".join(f"{value:.0f}" for value in np.percentile(times, (50, 95), method="higher")).replace("inf", "–")
 
 
 def false(runs: int) -> str:
-    """Percent of healthy experiments that are called broken, at each of `RATES`."""
+    """Tabulate the percentage of healthy experiments that are called broken, at each of `RATES`."""
     rows = []
-    for kind, part in product(KINDS, (0.5, 1.0)):
-        cells = [traffic(kind, rate, part * PROMISE, runs) for rate in RATES]
-        columns = [[ours(*cell, Broken), *others(*cell)] for cell in cells]
-        rows.append([kind, part, *(" / ".join(map(share, rule)) for rule in zip(*columns, strict=True))])
+    for kind, factor in product(KINDS, (0.5, 1.0)):
+        cells = [traffic(kind, rate, factor * ALLOWED_ERROR_SHARE, runs) for rate in RATES]
+        columns = [[our_alarm_times(*cell, ObjectiveMonitor), *other_alarm_times(*cell)] for cell in cells]
+        rows.append([kind, factor, *(" / ".join(map(share, rule)) for rule in zip(*columns, strict=True))])
     return table(("broken, %", "share / promise", "ours", *RULES), rows)
 
 
 def delays(runs: int) -> str:
-    """Seconds from the fault until the abort."""
+    """Tabulate the seconds from the fault until the abort."""
     rows = []
     for rate, times in product(RATES, (2, 5, 10, 100)):
-        cells = traffic("constant", rate, times * PROMISE, runs // 10, CALM)
-        found = [ours(*cells, Broken, since) for since in (CALM, 0)]
-        rows.append([rate, times, *(seconds(rule - CALM) for rule in (*found, *others(*cells, CALM)))])
+        cells = traffic("constant", rate, times * ALLOWED_ERROR_SHARE, runs // 10, BASELINE_SECONDS)
+        alarm_times = [our_alarm_times(*cells, ObjectiveMonitor, since) for since in (BASELINE_SECONDS, 0)]
+        rows.append(
+            [
+                rate,
+                times,
+                *(
+                    seconds(rule - BASELINE_SECONDS)
+                    for rule in (*alarm_times, *other_alarm_times(*cells, BASELINE_SECONDS))
+                ),
+            ]
+        )
     return table(("requests/s", "share / promise", "ours", "ours, not announced", *RULES), rows)
 
 
 def hiccups(runs: int) -> str:
-    """What `hiccupSeconds` costs and brings, at 50 requests a second."""
+    """Tabulate the effect of `hiccupSeconds` on false alarms and delays, at 50 requests a second."""
     rows = []
     for hiccup in (1, 2, 3, DEFAULT_HICCUP_SECONDS, 10):
-        made = partial(Broken, hiccup)
-        healthy = [ours(*traffic(kind, 50, PROMISE / 2, runs), made) for kind in ("bursts", "outages")]
-        sick = [ours(*traffic("constant", 50, times * PROMISE, runs // 10), made) for times in (2, 5, 10, 100)]
-        rows.append([hiccup, *map(share, healthy), *map(seconds, sick)])
+        make_monitor = partial(ObjectiveMonitor, hiccup)
+        healthy = [
+            our_alarm_times(*traffic(kind, 50, ALLOWED_ERROR_SHARE / 2, runs), make_monitor)
+            for kind in ("bursts", "outages")
+        ]
+        unhealthy = [
+            our_alarm_times(*traffic("constant", 50, times * ALLOWED_ERROR_SHARE, runs // 10), make_monitor)
+            for times in (2, 5, 10, 100)
+        ]
+        rows.append([hiccup, *map(share, healthy), *map(seconds, unhealthy)])
     return table(("hiccup, s", "bursts, %", "outages, %", "2x, s", "5x, s", "10x, s", "all fail, s"), rows)
 
 
 def well(runs: int) -> str:
-    """Seconds until a service is called well again."""
-    parts = (0, 0.1, 0.5, 1)
+    """Tabulate the seconds until a service counts as healthy again."""
+    factors = (0, 0.1, 0.5, 1)
     rows = []
     for rate in RATES:
-        cells = [traffic("constant", rate, part * PROMISE, runs // 10) for part in parts]
+        cells = [traffic("constant", rate, factor * ALLOWED_ERROR_SHARE, runs // 10) for factor in factors]
         rows.append([rate, *(seconds(healthy(*cell)) for cell in cells)])
-    return table(("requests/s", *(f"{part} of the promise" for part in parts)), rows)
+    return table(("requests/s", *(f"{factor} of the promise" for factor in factors)), rows)
 
 
 def main() -> None:
-    """Print the tables that are asked for."""
-    tables = {made.__name__: made for made in (false, delays, hiccups, well)}
+    """Print the selected tables."""
+    tables = {function.__name__: function for function in (false, delays, hiccups, well)}
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--runs", type=int, default=2000)
     parser.add_argument("--only", choices=tables, help="one of the tables")

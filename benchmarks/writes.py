@@ -1,12 +1,12 @@
-"""Writes through the HTTP API of two builds of raftchaos, and of etcd where that is installed, in turns.
+"""Compare writes through the HTTP API of two builds of raftchaos, and of etcd if it is installed.
 
     git clone . /tmp/earlier && git -C /tmp/earlier checkout COMMIT
     python benchmarks/writes.py --against /tmp/earlier [--rounds 3] [--seconds 4] [--flight 64]
 
-Three peers of each build on loopback with --insecure, asked at their leader for `POST /api/v1/nodes/node-1/undrain`,
-which is one command through the Raft log. `leader_us` and `follower_us` are the CPU time of main for one write, on the
-leader and on each follower, which hardly depends on what else the machine does. As root, all of them get the cores
-before other work. The other build runs with the packages of this one.
+Each build runs three peers on loopback with --insecure. The leader receives `POST /api/v1/nodes/node-1/undrain`, which
+is one Raft command. `leader_us` and `follower_us` are the main process's CPU time per write on the leader and on each
+follower, which hardly depends on other load. As root, all processes run with a higher priority. The other build runs
+with the packages of this one.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ import psutil
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks.etcd import etcd, found
-from benchmarks.load import WARM_UP, Target, cpu, load, weigh
+from benchmarks.etcd import etcd, is_etcd_installed
+from benchmarks.load import WARM_UP, Target, cpu, load, set_niceness
 from benchmarks.report import cell, machine, show, spread, table
 from tests.support.processes.cluster_driver import Cluster
 
-HERE = Path(__file__).resolve().parent.parent
-FIRST = -10  # the niceness of all that is measured
+THIS_CHECKOUT = Path(__file__).resolve().parent.parent
+HIGH_PRIORITY = -10  # The niceness of all measured processes.
 Figures = dict[str, float]
 
 
-def asked(cluster: Cluster, flight: int, seconds: int) -> Figures:
-    """A load on the leader of this cluster."""
+def measure_writes(cluster: Cluster, flight: int, seconds: int) -> Figures:
+    """Measure a write load on this cluster's leader."""
     leader = cluster.leader()
     target = Target(f"http://127.0.0.1:{leader.api}/api/v1/nodes/node-1/undrain", b"{}")
     leading = [psutil.Process(leader.pid)]
@@ -57,37 +57,38 @@ def main() -> None:
     parser.add_argument("--other-options", default="", help="further options for the peers of the other build")
     options = parser.parse_args()
     result: dict[str, list[Figures]] = {}
-    weigh(os.getpid(), FIRST)
+    set_niceness(os.getpid(), HIGH_PRIORITY)
     with contextlib.ExitStack() as stack:
 
         def folder() -> Path:
             return Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
-        everybody: dict[str, Callable[[], Figures]] = {}
-        for name, build in (("this build", HERE), ("the other build", options.against)):
+        contenders: dict[str, Callable[[], Figures]] = {}
+        for name, build in (("this build", THIS_CHECKOUT), ("the other build", options.against)):
             if build is not None:
-                further_options = [] if build is HERE else options.other_options.split()
+                further_options = [] if build is THIS_CHECKOUT else options.other_options.split()
                 cluster = Cluster(folder(), ("--insecure", *further_options))
                 stack.callback(cluster.end)
-                with contextlib.chdir(build):  # `python -m` takes the code of the folder in which it starts
+                with contextlib.chdir(build):  # `python -m` imports from the working directory.
                     cluster.start(3)
                 for peer in cluster.running():
-                    weigh(peer.pid, FIRST)
-                everybody[name] = lambda cluster=cluster: asked(cluster, options.flight, options.seconds)
-        if found():
-            beside = stack.enter_context(etcd(folder()))
-            for process in beside.processes:
-                weigh(process.pid, FIRST)
-            everybody["etcd, JSON gateway"] = lambda: load(
-                beside.gateway, options.flight, options.seconds, beside.processes
+                    set_niceness(peer.pid, HIGH_PRIORITY)
+                contenders[name] = lambda cluster=cluster: measure_writes(cluster, options.flight, options.seconds)
+        if is_etcd_installed():
+            etcd_cluster = stack.enter_context(etcd(folder()))
+            for process in etcd_cluster.processes:
+                set_niceness(process.pid, HIGH_PRIORITY)
+            contenders["etcd, JSON gateway"] = lambda: load(
+                etcd_cluster.gateway, options.flight, options.seconds, etcd_cluster.processes
             )
         for _ in range(options.rounds):
-            for name, measure in everybody.items():
+            for name, measure in contenders.items():
                 result.setdefault(name, []).append(measure())
     figures = {name: spread(rounds) for name, rounds in result.items()}
     columns = ("per_second", "p50_ms", "p99_ms", "server_us", "leader_us", "follower_us")
     rows = [
-        (name, *(cell(each[column]) if column in each else "" for column in columns)) for name, each in figures.items()
+        (name, *(cell(spreads[column]) if column in spreads else "" for column in columns))
+        for name, spreads in figures.items()
     ]
     show({"machine": machine(), "writes": figures}, table(("who", *columns), rows))
 

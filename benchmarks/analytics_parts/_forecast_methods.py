@@ -1,4 +1,4 @@
-"""The forecasters that are compared, each as a function from history to mean and intervals."""
+"""The compared forecasting methods, each a function from a history to a mean and intervals."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 Values = NDArray[np.float64]
-# deviations of a normal distribution
+# The z-scores of the central 80 % and 95 % of a normal distribution.
 Z80 = 1.2815516
 Z95 = 1.9599640
 
 
 @dataclass(frozen=True)
-class Told:
-    """What a method says about the next readings: the middle and the ends of its 80 % and 95 % intervals."""
+class Forecast:
+    """A point forecast with the bounds of its 80 % and 95 % prediction intervals."""
 
     mean: Values
     lower80: Values
@@ -26,47 +26,47 @@ class Told:
     upper95: Values
 
 
-Method = Callable[[Values, int, int], Told]  # history, season, horizon
+Method = Callable[[Values, int, int], Forecast]  # history, season, horizon
 
 
-def raftchaos(history: Values, season: int, horizon: int) -> Told:
-    """What `raftchaos analytics forecast` says: its model, the intervals widened by errors that came due."""
+def raftchaos(history: Values, season: int, horizon: int) -> Forecast:
+    """Forecast as `raftchaos analytics forecast` does, with intervals widened by past forecast errors."""
     from raftchaos.analytics.forecasts.model import fit_model
     from raftchaos.analytics.series import Series
 
     series = Series(np.arange(len(history), dtype=np.float64) * 3600.0, history, 3600.0)
     prediction = fit_model(series, horizon, periods=(season,) if season > 1 else ()).predict(horizon)
-    return Told(prediction.median, *prediction.interval(0.8), *prediction.interval(0.95))
+    return Forecast(prediction.median, *prediction.interval(0.8), *prediction.interval(0.95))
 
 
-def _statsforecast(model: object, history: Values, horizon: int) -> Told:
-    told = model.forecast(y=history, h=horizon, level=[80, 95])  # type: ignore[attr-defined]
-    return Told(told["mean"], told["lo-80"], told["hi-80"], told["lo-95"], told["hi-95"])
+def _statsforecast(model: object, history: Values, horizon: int) -> Forecast:
+    columns = model.forecast(y=history, h=horizon, level=[80, 95])  # type: ignore[attr-defined]
+    return Forecast(columns["mean"], columns["lo-80"], columns["hi-80"], columns["lo-95"], columns["hi-95"])
 
 
-def auto_arima(history: Values, season: int, horizon: int) -> Told:
-    """AutoARIMA of statsforecast."""
+def auto_arima(history: Values, season: int, horizon: int) -> Forecast:
+    """Forecast with statsforecast's AutoARIMA."""
     from statsforecast.models import AutoARIMA
 
     return _statsforecast(AutoARIMA(season_length=season), history, horizon)
 
 
-def auto_ets(history: Values, season: int, horizon: int) -> Told:
-    """AutoETS of statsforecast."""
+def auto_ets(history: Values, season: int, horizon: int) -> Forecast:
+    """Forecast with statsforecast's AutoETS."""
     from statsforecast.models import AutoETS
 
     return _statsforecast(AutoETS(season_length=season), history, horizon)
 
 
-def seasonal_naive(history: Values, season: int, horizon: int) -> Told:
-    """The reading one season ago."""
+def seasonal_naive(history: Values, season: int, horizon: int) -> Forecast:
+    """Forecast the value of one season ago."""
     from statsforecast.models import SeasonalNaive
 
     return _statsforecast(SeasonalNaive(season_length=season), history, horizon)
 
 
-def pmdarima(history: Values, season: int, horizon: int) -> Told:
-    """`auto_arima` of pmdarima."""
+def pmdarima(history: Values, season: int, horizon: int) -> Forecast:
+    """Forecast with pmdarima's `auto_arima`."""
     from pmdarima import auto_arima as search
 
     with warnings.catch_warnings():
@@ -74,7 +74,7 @@ def pmdarima(history: Values, season: int, horizon: int) -> Told:
         model = search(history, seasonal=season > 1, m=season, suppress_warnings=True, error_action="ignore")
         mean, at80 = model.predict(horizon, return_conf_int=True, alpha=0.2)
         at95 = model.predict(horizon, return_conf_int=True, alpha=0.05)[1]
-    return Told(np.asarray(mean), at80[:, 0], at80[:, 1], at95[:, 0], at95[:, 1])
+    return Forecast(np.asarray(mean), at80[:, 0], at80[:, 1], at95[:, 0], at95[:, 1])
 
 
 METHODS: dict[str, Method] = {

@@ -1,4 +1,4 @@
-"""The real series that are shipped inside statsmodels and pmdarima, each with its season and a usual horizon."""
+"""The real data sets that ship with statsmodels and pmdarima, each with its season and a typical horizon."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from numpy.typing import NDArray
 
 Values = NDArray[np.float64]
 
-SEASONS = 28  # of a long series the last so many seasons are used: four weeks of half hours, 28 years of months
-SHORTEST = 600  # but at least so many readings, where a season is short
+SEASONS = 28  # Seasons kept from a long series: four weeks of half hours, or 28 years of months.
+SHORTEST = 600  # Values kept instead for the season lengths in `_kept_length`.
 
 
 @dataclass(frozen=True)
-class Real:
-    """One series: its values, oldest first, the readings of one season, and how many are forecast at once."""
+class RealSeries:
+    """A series, oldest value first, with its season length and forecast horizon in steps."""
 
     name: str
     values: Values
@@ -24,21 +24,21 @@ class Real:
     horizon: int
 
 
-def real_series() -> list[Real]:
-    """All of them, in a fixed order. Gaps are filled by a straight line, as none of the rivals takes a gap."""
+def real_series() -> list[RealSeries]:
+    """Return all series in a fixed order. Gaps are interpolated, since the other libraries reject them."""
     return [
-        Real(name, _filled(np.asarray(values, dtype=np.float64))[-_kept(season) :], season, horizon)
+        RealSeries(name, _fill_gaps(np.asarray(values, dtype=np.float64))[-_kept_length(season) :], season, horizon)
         for name, values, season, horizon in (*_statsmodels(), *_pmdarima())
     ]
 
 
-def _kept(season: int) -> int:
+def _kept_length(season: int) -> int:
     return SHORTEST if season in (1, 4, 5, 52) else SEASONS * season
 
 
-def _filled(values: Values) -> Values:
-    known = np.isfinite(values)
-    return np.interp(np.arange(len(values)), np.flatnonzero(known), values[known])
+def _fill_gaps(values: Values) -> Values:
+    is_finite = np.isfinite(values)
+    return np.interp(np.arange(len(values)), np.flatnonzero(is_finite), values[is_finite])
 
 
 def _statsmodels() -> Iterator[tuple[str, object, int, int]]:

@@ -1,8 +1,9 @@
-"""Whether fits in the analyst disturb its peer: three real peers on loopback, each with two days of minutes to fit.
+"""Measure whether model fitting in the analyst disturbs its peer.
 
-All three analysts fit models without a pause, by questions for forecasts of horizons that no kept model has. Meanwhile:
-how long every peer takes to answer `GET /api/v1/status`, how late Raft's own timer was, which sends heartbeats and
-calls elections (`raftchaos_raft_tick_late_seconds`), and whether the term changed. Beside it the same peers at rest.
+Three real peers run on loopback, each with two days of per-minute data. Their analysts fit continuously, because they
+are asked for horizons that no cached model has. The benchmark compares this with idle peers: the latency of `GET
+/api/v1/status`, the lateness of the Raft timer that drives heartbeats and elections
+(`raftchaos_raft_tick_late_seconds`), and whether the term changed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import aiohttp
 import numpy as np
 
 from benchmarks.load import cpu
-from benchmarks.proxied_cluster import PEERS, watched
+from benchmarks.proxied_cluster import PEERS, poll_status
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
@@ -39,26 +40,26 @@ def main(arguments: list[str]) -> None:
     """Measure, and print a table and JSON."""
     parser = argparse.ArgumentParser(prog="analytics.py peer", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--seconds", type=float, default=30.0, help="at rest, and as long while models are fitted")
-    chosen = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder), ("--insecure",))
         for number in range(1, PEERS + 1):
             data = Path(folder) / f"node-{number}"
             data.mkdir(mode=0o700)
-            storage.save(recorded(number), data)
+            storage.save(make_recording(number), data)
         try:
             cluster.start(PEERS)
-            for peer in cluster.running():  # the first question starts the analyst, which reads the recording
+            for peer in cluster.running():  # The first request starts the analyst, which loads the recording.
                 wait_until(lambda peer=peer: peer.get("/api/v1/analytics/metrics", 25)["metrics"], 60, "it is read")
-            result = asyncio.run(measured(cluster.running(), chosen.seconds))
+            result = asyncio.run(measure(cluster.running(), options.seconds))
         finally:
             cluster.end()
     result["machine"] = machine()
     show(result, table(("", "at rest", "during fits"), rows(result)))
 
 
-def recorded(seed: int) -> ChaosAnalytics:
-    """Two days until now of some fifty requests a minute, with a daily rhythm."""
+def make_recording(seed: int) -> ChaosAnalytics:
+    """Return a recording of the last two days, with about fifty requests a minute and a daily cycle."""
     generator = np.random.default_rng(seed)
     analytics = ChaosAnalytics()
     begin = time.time() // 60 * 60 - 60 * MINUTES
@@ -74,8 +75,8 @@ def recorded(seed: int) -> ChaosAnalytics:
     return analytics
 
 
-async def measured(peers: list[PeerProcess], seconds: float) -> dict[str, Any]:
-    """The peers at rest and while their analysts fit."""
+async def measure(peers: list[PeerProcess], seconds: float) -> dict[str, Any]:
+    """Measure the peers while they are idle and while their analysts fit models."""
     apis = [peer.api for peer in peers]
     analysts = [child for peer in peers for child in peer.children() if MODULE in command_line_of(child)]
     async with http_session(timeout=aiohttp.ClientTimeout(total=60)) as session:
@@ -92,8 +93,11 @@ async def measured(peers: list[PeerProcess], seconds: float) -> dict[str, Any]:
 
 
 async def fit(session: aiohttp.ClientSession, api: int, answers: Counter[int]) -> None:
-    """Questions one after the other, each of which needs a model that is not there yet; how many had which status. One
-    of 503 was not answered in time, as a busy machine has little left for an analyst; it is fitted nevertheless."""
+    """Request forecasts that each need a new model, and count the response statuses.
+
+    A 503 means that the response was late, since the analyst gets little CPU on a busy machine. The model is still
+    fitted.
+    """
     for horizon, metric in itertools.product(HORIZONS, METRICS):
         address = f"http://127.0.0.1:{api}/api/v1/analytics/forecasts/{metric}"
         async with session.get(address, params={"horizon": str(horizon)}) as answer:
@@ -103,26 +107,26 @@ async def fit(session: aiohttp.ClientSession, api: int, answers: Counter[int]) -
 
 async def _phase(session: aiohttp.ClientSession, apis: list[int], seconds: float) -> dict[str, Any]:
     before = await ticks(session, apis)
-    found = await watched(session, apis, seconds)
+    figures = await poll_status(session, apis, seconds)
     late = await ticks(session, apis)
     late.subtract(before)
     within = {limit: count / max(late["+Inf"], 1) for limit, count in late.items()}
     longest = min((float(limit) for limit, share in within.items() if share >= 1), default=float("inf"))
-    return found | {"ticks": late["+Inf"], "tickWithin": longest, "ticksAbove100ms": late["+Inf"] - late["0.1"]}
+    return figures | {"ticks": late["+Inf"], "tickWithin": longest, "ticksAbove100ms": late["+Inf"] - late["0.1"]}
 
 
 async def ticks(session: aiohttp.ClientSession, apis: list[int]) -> Counter[str]:
-    """How often Raft's timers were late by no more than each limit, so far and together."""
-    told: Counter[str] = Counter()
+    """Return the cumulative histogram of the Raft timers' lateness, summed over the peers."""
+    counts: Counter[str] = Counter()
     for api in apis:
         async with session.get(f"http://127.0.0.1:{api}/metrics") as answer:
             for limit, count in TICK.findall(await answer.text()):
-                told[limit] += int(float(count))
-    return told
+                counts[limit] += int(float(count))
+    return counts
 
 
 def rows(result: dict[str, Any]) -> list[tuple[object, ...]]:
-    """What is shown of both phases."""
+    """Return the table's rows for both phases."""
     phases = (result["atRest"], result["duringFits"])
     return [
         ("API p50, ms", *(phase["answers"]["p50_ms"] for phase in phases)),

@@ -1,9 +1,9 @@
-"""How many events a second are recorded on one core, and how much memory a full recording takes.
+"""Measure the events recorded per second on one core, and the memory of a full recording.
 
-Batches: rows of columns with a type, 200 endpoints, a protocol, a node, a status and a latency, in order of time, over
-`--seconds`. Cells: a year's rings filled at every resolution with 200 endpoints, and latencies of 100 requests a second
-for 20 of them.
-Rates are by processor time, so that a busy machine does not count; wall time is said beside them.
+A batch has columns for the type, 200 endpoints, a protocol, a node, a status and a latency, in time order over
+`--seconds`. For the memory, a year of ring buffers is filled at every resolution with 200 endpoints, 20 of which have
+latencies of 100 requests a second. Rates use CPU time, so that other load does not affect them; rates by wall time are
+shown too.
 """
 
 from __future__ import annotations
@@ -34,18 +34,19 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=int, default=60)
     parser.add_argument("--sigma", type=float, default=0.5, help="of the log-normal latencies that fill the memory")
-    chosen = parser.parse_args(arguments)
-    figures: dict[str, float] = memory(chosen.sigma)  # first: memory that others have left would hide it
-    for name, run in (("batch", batch(chosen.rows, chosen.seconds)), ("single", single(chosen.rows // 4))):
+    options = parser.parse_args(arguments)
+    # This runs first, since reusing freed memory would hide the growth.
+    figures: dict[str, float] = memory(options.sigma)
+    for name, run in (("batch", batch(options.rows, options.seconds)), ("single", single(options.rows // 4))):
         cpu, wall = timed(run)
-        rows = chosen.rows if name == "batch" else chosen.rows // 4
+        rows = options.rows if name == "batch" else options.rows // 4
         figures |= {f"{name}_rows_per_cpu_second": round(rows / cpu), f"{name}_rows_per_second": round(rows / wall)}
     rows = [[name, f"{value:,}"] for name, value in figures.items()]
     show({**machine(), **figures}, table(["recording", "measured"], rows))
 
 
 def timed(run: Callable[[], None]) -> tuple[float, float]:
-    """Processor and wall time in seconds."""
+    """Return the CPU time and the wall time of a call, in seconds."""
     cpu = time.process_time()
     wall = time.perf_counter()
     run()
@@ -53,25 +54,25 @@ def timed(run: Callable[[], None]) -> tuple[float, float]:
 
 
 def batch(rows: int, seconds: int) -> Callable[[], None]:
-    """Recording one batch of columns."""
-    chance = np.random.default_rng(1)
-    at = NOW + np.arange(rows) * (seconds / rows)
-    endpoint = [ENDPOINTS[place] for place in (200 * chance.random(rows) ** 3).astype(int)]
+    """Return a function that records one batch of columns."""
+    rng = np.random.default_rng(1)
+    times = NOW + np.arange(rows) * (seconds / rows)
+    endpoint = [ENDPOINTS[index] for index in (200 * rng.random(rows) ** 3).astype(int)]
     protocol = ["http", "websocket"] * (rows // 2)
-    status = chance.choice([200, 200, 200, 404, 503], rows)
-    latency = chance.lognormal(3, 1, rows)
+    status = rng.choice([200, 200, 200, 404, 503], rows)
+    latency = rng.lognormal(3, 1, rows)
     analytics = ChaosAnalytics()
 
     def run() -> None:
         analytics.record_events(
-            at, "request", endpoint=endpoint, protocol=protocol, node="n1", status=status, latency_ms=latency
+            times, "request", endpoint=endpoint, protocol=protocol, node="n1", status=status, latency_ms=latency
         )
 
     return run
 
 
 def single(rows: int) -> Callable[[], None]:
-    """Recording one event after the other."""
+    """Return a function that records events one at a time."""
     analytics = ChaosAnalytics()
 
     def run() -> None:
@@ -91,34 +92,32 @@ def single(rows: int) -> Callable[[], None]:
 
 
 def memory(sigma: float) -> dict[str, float]:
-    """Resident memory that full rings add, and the file that they make."""
+    """Return the resident memory that full ring buffers add, and the size of their file."""
     analytics = ChaosAnalytics()
-    drawn = {resolution: drawn_histograms(resolution.step, sigma) for resolution in RESOLUTIONS}
+    histograms = {resolution: drawn_histograms(resolution.step, sigma) for resolution in RESOLUTIONS}
     before = resident()
-    for cell in full_year(drawn):
-        analytics.record_bucket(cell)
-    grown = resident() - before
-    kept = sum(len(blob) for ring in analytics._rings for blob in ring.latencies.packed.values())
-    forgotten = {
-        f"histograms_forgotten_{ring.step}s": float(ring.latencies.evicted_buckets) for ring in analytics._rings
-    }
+    for bucket in full_year(histograms):
+        analytics.record_bucket(bucket)
+    added_bytes = resident() - before
+    histogram_bytes = sum(len(blob) for ring in analytics._rings for blob in ring.latencies.packed.values())
+    evicted = {f"histograms_forgotten_{ring.step}s": float(ring.latencies.evicted_buckets) for ring in analytics._rings}
     with TemporaryDirectory() as folder:
         cpu, _ = timed(lambda: storage.save(analytics, Path(folder)))
         size = (Path(folder) / storage.FILE_NAME).stat().st_size
     return {
-        "resident_mib": round(grown / 2**20, 1),
-        "histograms_mib": round(kept / 2**20, 1),
+        "resident_mib": round(added_bytes / 2**20, 1),
+        "histograms_mib": round(histogram_bytes / 2**20, 1),
         "file_mib": round(size / 2**20, 1),
         "save_cpu_seconds": round(cpu, 2),
-        **{name: value for name, value in forgotten.items() if value},
+        **{name: value for name, value in evicted.items() if value},
     }
 
 
-def full_year(drawn: dict[Resolution, list[LogHistogram]]) -> Iterator[TrafficBucket]:
-    """Cells that fill every ring: of a day, an hour, five minutes, a minute and a second each, oldest first."""
+def full_year(histograms: dict[Resolution, list[LogHistogram]]) -> Iterator[TrafficBucket]:
+    """Yield buckets that fill the ring buffer of every resolution, oldest first."""
     for resolution in reversed(RESOLUTIONS):
-        for place in range(resolution.size):
-            at = NOW - NOW % resolution.step - (resolution.size - place) * resolution.step
+        for index in range(resolution.size):
+            at = NOW - NOW % resolution.step - (resolution.size - index) * resolution.step
             counts = {
                 "type": {f"type-{n}": (100 * resolution.step, n) for n in range(6)},
                 "fault": {f"fault-{n}": (resolution.step, 1) for n in range(6)},
@@ -128,21 +127,21 @@ def full_year(drawn: dict[Resolution, list[LogHistogram]]) -> Iterator[TrafficBu
                 "status": {str(200 + n): (resolution.step, 0) for n in range(8)},
             }
             names = ["", *ENDPOINTS[:20]]
-            latencies = {name: drawn[resolution][(place + n) % 40] for n, name in enumerate(names)}
+            latencies = {name: histograms[resolution][(index + n) % 40] for n, name in enumerate(names)}
             yield TrafficBucket(at, resolution.step, counts, latencies)
 
 
 def drawn_histograms(step: int, sigma: float) -> list[LogHistogram]:
-    """Forty of the latencies of 100 requests a second."""
-    chance = np.random.default_rng(step)
-    many = [LogHistogram() for _ in range(40)]
-    for one in many:
-        for value in chance.lognormal(3, sigma, min(100 * step, 20_000)).tolist():
-            one.add(value)
-    return many
+    """Return forty random latency histograms of 100 requests a second."""
+    rng = np.random.default_rng(step)
+    histograms = [LogHistogram() for _ in range(40)]
+    for histogram in histograms:
+        for value in rng.lognormal(3, sigma, min(100 * step, 20_000)).tolist():
+            histogram.add(value)
+    return histograms
 
 
 def resident() -> int:
-    """Bytes of this process that are in memory."""
+    """Return the resident bytes of this process."""
     with open("/proc/self/statm", "rb") as file:
         return int(file.read().split()[1]) * resource.getpagesize()

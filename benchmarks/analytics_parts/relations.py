@@ -1,6 +1,6 @@
-"""How often the intervals of an impact are wrong, on series whose truth is known.
+"""Measure the coverage of the confidence intervals of an impact, on series with a known ground truth.
 
-`n` values a series, errors that are AR(1) with coefficient ρ.
+Each series has `n` values, with AR(1) errors of coefficient ρ.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ def main(arguments: list[str]) -> None:
 
 
 def autoregression(generator: np.random.Generator, length: int, rho: float) -> np.ndarray:
-    """AR(1) with a variance of 1."""
+    """Return an AR(1) series with variance 1."""
     noise = generator.normal(size=length + 300) * np.sqrt(1 - rho * rho)
     values = np.zeros(length + 300)
-    for place in range(1, len(values)):
-        values[place] = rho * values[place - 1] + noise[place]
+    for index in range(1, len(values)):
+        values[index] = rho * values[index - 1] + noise[index]
     return values[300:]
 
 
 def impact(count: int) -> list[dict[str, float]]:
-    """How often the 95 % interval of an interrupted series holds the true effect of 3 standard deviations."""
+    """Return how often an interrupted series' 95 % interval covers the true effect of 3 standard deviations."""
     rows = []
     for rho in (0.0, 0.3, 0.6, 0.9):
         for length in (60, 150, 600):
-            held = 0
+            covered = 0
             width = 0.0
             for number in range(count):
                 generator = np.random.default_rng([number, length, round(100 * rho), 7])
@@ -50,29 +50,29 @@ def impact(count: int) -> list[dict[str, float]]:
                 series = _series(values)
                 effect = impact_by_time("x", "", series, series.times[start], series.times[end]).effect
                 if effect.low is not None and effect.high is not None:
-                    held += effect.low <= 3.0 <= effect.high
+                    covered += effect.low <= 3.0 <= effect.high
                     width += effect.high - effect.low
-            rows.append({"n": length, "rho": rho, "coverage": held / count, "mean_width": round(width / count, 2)})
+            rows.append({"n": length, "rho": rho, "coverage": covered / count, "mean_width": round(width / count, 2)})
     return rows
 
 
 def change(count: int) -> list[dict[str, float]]:
-    """How often the interval of a change of quantiles holds the truth, when whole seconds are slow or fast together."""
+    """Return the coverage of a quantile change's interval when latencies are correlated within each second."""
     rows = []
-    for together in (0.0, 0.3):
+    for block_spread in (0.0, 0.3):
         for blocks in (30, 120):
-            held = {0.5: 0, 0.95: 0}
+            covered = {0.5: 0, 0.95: 0}
             for number in range(count):
-                generator = np.random.default_rng([number, blocks, round(10 * together), 9])
-                first, second = (_requests(generator, blocks, median, together) for median in (40.0, 60.0))
-                for share, normal in ((0.5, 0.0), (0.95, 1.6449)):
-                    truth = 20.0 * np.exp(normal * np.hypot(0.5, together))
+                generator = np.random.default_rng([number, blocks, round(10 * block_spread), 9])
+                first, second = (_requests(generator, blocks, median, block_spread) for median in (40.0, 60.0))
+                for share, z_score in ((0.5, 0.0), (0.95, 1.6449)):
+                    truth = 20.0 * np.exp(z_score * np.hypot(0.5, block_spread))
                     estimate = quantile_change(first, second, share, number)
                     if estimate.low is not None and estimate.high is not None:
-                        held[share] += estimate.low <= truth <= estimate.high
+                        covered[share] += estimate.low <= truth <= estimate.high
             rows.append(
-                {"blocks": blocks, "spread_of_seconds": together}
-                | {f"coverage_p{round(100 * share)}": total / count for share, total in held.items()}
+                {"blocks": blocks, "spread_of_seconds": block_spread}
+                | {f"coverage_p{round(100 * share)}": total / count for share, total in covered.items()}
             )
     return rows
 
@@ -81,9 +81,9 @@ def _series(values: np.ndarray) -> Series:
     return Series.regular(1_700_000_000.0, 60.0, values)
 
 
-def _requests(generator: np.random.Generator, blocks: int, median: float, together: float) -> RequestSample:
-    """50 requests a block, log-normal around a median that is the block's own."""
-    level = together * np.repeat(generator.normal(size=blocks), 50).reshape(blocks, 50)
+def _requests(generator: np.random.Generator, blocks: int, median: float, block_spread: float) -> RequestSample:
+    """Return blocks of 50 requests, with log-normal latencies around each block's own median."""
+    level = block_spread * np.repeat(generator.normal(size=blocks), 50).reshape(blocks, 50)
     latencies = median * np.exp(level + generator.normal(0, 0.5, size=(blocks, 50)))
     counts = np.stack([np.histogram(row, bins=np.append(EDGES, np.inf))[0] for row in latencies]).astype(np.float64)
     return RequestSample(EDGES, counts, np.zeros(blocks), np.full(blocks, 50.0))
