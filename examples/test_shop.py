@@ -1,5 +1,6 @@
-"""Tests of a shop that sells books whatever happens to its Redis, and never sells one that its PostgreSQL does not know
-of. The faults come from raftchaos' pytest plug-in, see docs/pytest.md:
+"""Test that a bookshop works whatever happens to its Redis, and never sells a book without recording it.
+
+The faults come from raftchaos's pytest plug-in; see docs/pytest.md.
 
     pip install PATH_OF_RAFTCHAOS pytest redis 'psycopg[binary]'
     REDIS=127.0.0.1:6379 POSTGRES=127.0.0.1:5432 PGUSER=shop PGPASSWORD=... pytest examples/test_shop.py
@@ -15,7 +16,7 @@ import psycopg
 import pytest
 import redis
 
-# ---- the program: in a suite of your own it has its own modules
+# ---- the program under test, which would normally be in its own modules
 
 
 class SorryLater(Exception):
@@ -26,15 +27,15 @@ class Shop:
     """Sells books from a table in PostgreSQL. It keeps prices in Redis for a minute."""
 
     def __init__(self, cache: str, database: str) -> None:
-        """Both are HOST:PORT."""
+        """Connect to Redis and PostgreSQL, each given as HOST:PORT."""
         self._cache = redis.Redis.from_url(f"redis://{cache}", socket_timeout=0.5)
         self._database = f"postgresql://{database}/postgres?connect_timeout=5"
 
     def price(self, title: str) -> int:
-        """In euros."""
+        """Return the price in euros."""
         with suppress(redis.RedisError):
-            if (known := self._cache.get(title)) is not None:
-                return int(known)
+            if (cached := self._cache.get(title)) is not None:
+                return int(cached)
         with psycopg.connect(self._database) as database:
             (price,) = database.execute("SELECT price FROM books WHERE title = %s", [title]).fetchone()
         with suppress(redis.RedisError):
@@ -42,7 +43,7 @@ class Shop:
         return price
 
     def sell(self, title: str) -> None:
-        """Raises SorryLater."""
+        """Sell one copy. Raises SorryLater if the database is unavailable."""
         try:
             with psycopg.connect(self._database) as database:
                 database.execute("UPDATE books SET stock = stock - 1 WHERE title = %s", [title])
@@ -50,7 +51,7 @@ class Shop:
             raise SorryLater from error
 
 
-# ---- what it depends on, through proxies
+# ---- its dependencies, behind proxies
 
 
 @pytest.fixture(scope="module")

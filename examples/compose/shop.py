@@ -1,4 +1,4 @@
-"""A shop that counts its customers in Redis, and serves them without it, too."""
+"""A shop that counts its customers in Redis, and keeps serving them if Redis fails."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PATIENCE = float(os.environ["PATIENCE"])
 
 
 def count() -> int:
-    """The number of this customer. Raises OSError or ValueError if Redis does not answer."""
+    """Count a customer and return the total. Raises OSError or ValueError if Redis does not respond."""
     with socket.create_connection((HOST, int(PORT)), PATIENCE) as redis:
         redis.sendall(b"INCR customers\r\n")
         return int(redis.recv(100)[1:])

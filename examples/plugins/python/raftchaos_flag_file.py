@@ -39,10 +39,10 @@ FAULT = FaultType(
 
 
 class FlagFile(CatalogueFault[FlagFileParameters]):
-    """A target is `file:<path>`."""
+    """The fault's implementation. Its targets have the form `file:<path>`."""
 
     def resolve(self, parameters: FlagFileParameters, node: NodeContext) -> tuple[str, ...]:
-        """The file, if its folder is there and it is not."""
+        """Return the file as the target, provided that its folder exists and the file does not."""
         path = Path(parameters.path)
         if not path.parent.is_dir():
             raise NotFound(f"there is no folder {path.parent} on {node.name}")
@@ -51,22 +51,22 @@ class FlagFile(CatalogueFault[FlagFileParameters]):
         return (f"file:{path}",)
 
     def undo_steps(self, key: str, target: str) -> list[dict[str, Any]]:
-        """One step, which `undo` carries out."""
+        """Return the single step that `undo` performs."""
         return [{"do": f"plugin:{self.type}", "path": target.removeprefix("file:"), "key": key}]
 
     async def inject(self, key: str, target: str, parameters: FlagFileParameters, seed: int, lease_end: float) -> None:
-        """Make the file."""
+        """Create the file."""
         try:
             await asyncio.to_thread(_create, target.removeprefix("file:"), key)
         except OSError as error:
             raise InjectionFailed(f"cannot make {target}: {error.strerror}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Remove it."""
+        """Remove the file."""
         return undo(self.undo_steps(key, target)[0])
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Such files may be anywhere, so none are found."""
+        """Return None, since flag files can be anywhere and cannot be listed."""
         return None
 
 
@@ -76,7 +76,7 @@ def _create(path: str, text: str) -> None:
 
 
 def undo(step: dict[str, Any]) -> dict[str, int]:
-    """Remove the file if it is ours: idempotent, and its absence is a success."""
+    """Remove the file if this fault created it. This is idempotent: a missing file counts as success."""
     path = str(step["path"])
     try:
         if Path(path).read_text() != step["key"]:
@@ -90,5 +90,5 @@ def undo(step: dict[str, Any]) -> dict[str, int]:
 
 
 def make(host: Host) -> FlagFile:
-    """The fault, on this host."""
+    """Create the fault for this host."""
     return FlagFile(FAULT, FlagFileParameters, host)
