@@ -155,8 +155,7 @@ def loads(cluster: Cluster, leader: PeerProcess, seconds: int) -> dict[str, Any]
     if observers(cluster):
         results["observer, 1"] = load(write(observers(cluster)[-1]), 1, seconds, main)
     for figures in results.values():
-        per_commit = figures["server_cores"] / max(figures["per_second"], 1) * 1e6
-        figures["leader_us_per_commit"] = round(per_commit)
+        figures["leader_us_per_commit"] = figures["server_us"]
     return results
 
 
@@ -218,7 +217,7 @@ def main() -> None:
         for result in results
         for role in result["idle"]
     ]
-    figures = ("per_second", "p50_ms", "p99_ms", "server_cores", "leader_us_per_commit")
+    figures = ("per_second", "p50_ms", "p99_ms", "leader_us_per_commit")
     commits = [
         (result["observers"], name, *(load[figure] for figure in figures))
         for result in results

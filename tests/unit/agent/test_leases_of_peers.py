@@ -201,7 +201,7 @@ def test_a_pong_for_another_incarnation_renews_nothing() -> None:
         keeper = peers["c"].keeper
         end = keeper.lease.end
         seq = keeper.lease.ping(peers["c"].clock.boot() + 5)
-        pong = {"type": "Pong", "seq": seq, "commit": 0, "incarnation": 2, "wallMs": 0}
+        pong = {"type": "Pong", "seq": seq, "commitIndex": 0, "incarnation": 2, "wallMs": 0}
         peers["c"].log._deliver("a", pong)
         assert keeper.lease.end == end
         peers["c"].log._deliver("a", pong | {"incarnation": 1})

@@ -61,7 +61,7 @@ def test_registration_is_retried_with_the_same_request_id() -> None:
         cluster.elect("b")
         await peer.registration.wait()
         assert len(peer.log.proposals) == 4
-        assert set(peer.log.proposals) == {"a:1:1"}
+        assert set(peer.log.proposals) == {"dir-a:1:1"}
 
     run_scenario(scenario)
 
@@ -106,7 +106,7 @@ def test_proxies_that_change_during_registration_are_reported_afterwards() -> No
         peer.proxies = ["orders"]
         await until(lambda: cluster.commands(UpdateProxies))
         assert peer.state().nodes["a"].proxies == ("orders",)
-        assert peer.log.proposals == ["a:1:1", "a:1:1", "a:1:2"]
+        assert peer.log.proposals == ["dir-a:1:1", "dir-a:1:1", "dir-a:1:2"]
 
     run_scenario(scenario)
 

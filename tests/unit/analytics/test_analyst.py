@@ -253,7 +253,7 @@ def test_an_answer_that_is_too_large_is_refused_and_ends_nothing() -> None:
     receive(encode_reply(QueryResult(7, bytes(limits.MAX_ANALYST_MESSAGE_BYTES))))
     answer, refused = replies
     assert answer == QueryResult(7, b"[1.5]")
-    assert (refused.number, refused.code) == (7, "usage")
+    assert (refused.query_id, refused.code) == (7, "usage")
     assert "use a shorter time range" in refused.message
 
 

@@ -31,7 +31,7 @@ def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Socke
     """The sockets that the commands see on this machine. The list starts empty."""
     visible_sockets: list[Socket] = []
     for module in (peer, init_prompts):
-        monkeypatch.setattr(module, "sockets", lambda: visible_sockets)
+        monkeypatch.setattr(module, "list_tcp_sockets", lambda: visible_sockets)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     return visible_sockets

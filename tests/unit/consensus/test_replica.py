@@ -233,7 +233,7 @@ async def test_a_silent_connection_is_dropped(cluster: RealCluster) -> None:
     connection._transport.pause_reading()
     await until(lambda: connection.closed.is_set())
     await cluster.settled()
-    assert transport.connections[name] is not connection
+    await until(lambda: transport.connections.get(name) not in (None, connection))
 
 
 async def test_a_peer_that_does_not_read_loses_its_connection(cluster: RealCluster) -> None:

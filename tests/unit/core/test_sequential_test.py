@@ -49,7 +49,8 @@ def test_ten_times_the_allowed_errors_are_detected_soon_and_more_slowly_after_he
         seconds_until_breach(SequentialBreachTest(ERROR_OBJECTIVE), traffic(seed, 50, 10 * ERROR_OBJECTIVE), 600) or 600
         for seed in range(40)
     )
-    assert (detection_seconds[20], detection_seconds[38]) <= (8, 10)
+    assert detection_seconds[20] <= 8
+    assert detection_seconds[38] <= 10
     later = SequentialBreachTest(ERROR_OBJECTIVE)
     assert seconds_until_breach(later, traffic(1, 50, ERROR_OBJECTIVE / 2), 60) is None
     assert seconds_until_breach(later, traffic(1, 50, 10 * ERROR_OBJECTIVE), 60) in range(15, 30)

@@ -113,7 +113,7 @@ async def test_the_applied_by_annotation_is_valid_only_for_its_resource_and_spec
     stored = await admit(admission, resource(SLOW), ANN)
     metadata = {"annotations": stored["metadata"]["annotations"]}
     forged = json.loads(metadata["annotations"][APPLIED_BY_ANNOTATION])
-    forged["who"]["user"] = "carol"
+    forged["user"]["user"] = "carol"
     for tampered in (
         {**stored, "spec": {"steps": [{**SLOW, "parameters": {"delayMs": 900}}]}},
         {**stored, "metadata": {**stored["metadata"], "name": "b"}},

@@ -69,11 +69,11 @@ import sys, time
 from raftchaos.proxy import __main__
 from raftchaos.proxy.control import server
 
-def cells(self, what: None, fds):
+def cells(self, argument: None, fds):
     began = time.process_time()
     while time.process_time() - began < 0.7:
         pass
-    return answer(self, what, fds)
+    return answer(self, argument, fds)
 
 answer, server.ControlServer._do_cells = server.ControlServer._do_cells, cells
 sys.exit(__main__.main())
