@@ -65,8 +65,8 @@ class _CallOutcome(NamedTuple):
     """The outcome of one call of the function: its error, if any, and the proxies that it used."""
 
     error: BaseException | None
-    reached: frozenset[Proxy]
-    untouched: FaultNames = ()
+    reached_proxies: frozenset[Proxy]
+    ineffective_faults: FaultNames = ()
     """The faults that were active but affected nothing."""
 
 
@@ -150,7 +150,7 @@ class Explorer:
                 raise self._exploration_error(
                     f"the function {problem}: {_format_error(outcome.error)}; fix that first"
                 ) from outcome.error
-            reached_per_call.append(outcome.reached)
+            reached_per_call.append(outcome.reached_proxies)
         self._baseline_proxies = frozenset.intersection(*reached_per_call)
         reached_proxies = frozenset.union(*reached_per_call)
         if reached_proxies.isdisjoint(proxy for proxy, _ in self._faults.values()):
@@ -166,24 +166,26 @@ class Explorer:
         outcome = self._call_under(faults)
         # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
         # status. If `down` had no effect at a proxy that the call used, retry with a connection reset.
-        untouched_faults = (self._faults[name] for name in outcome.untouched)
+        untouched_faults = (self._faults[name] for name in outcome.ineffective_faults)
         unaffected_proxies = {
-            proxy for proxy, factory in untouched_faults if factory == self._down_fault and proxy in outcome.reached
+            proxy
+            for proxy, factory in untouched_faults
+            if factory == self._down_fault and proxy in outcome.reached_proxies
         }
         if non_http_proxies := unaffected_proxies - self._reset_proxies:
             self._reset_proxies |= non_http_proxies
             return self._test_fault_set(faults)
         if outcome.error is None:
-            if outcome.untouched:
+            if outcome.ineffective_faults:
                 message = (
-                    f"{_format_fault_set(outcome.untouched)} touched nothing, "
+                    f"{_format_fault_set(outcome.ineffective_faults)} touched nothing, "
                     f"so {_format_fault_set(faults)} was not tried"
                 )
                 explanation = "a cache may have answered, or the fault is for a different protocol"
                 warnings.warn(f"{message}: {explanation}", UntouchedFault, stacklevel=4)
             else:
                 self._weak_spots.held.append(faults)
-            return outcome.reached
+            return outcome.reached_proxies
         # Confirm that the whole set fails every time, and that each subset with one fault less passes.
         for _ in range(_REPETITIONS):
             for fault_set in (faults, *(_without(faults, name) for name in faults)):
@@ -235,7 +237,7 @@ class Explorer:
         call_count = 0
         while True:
             outcome = self._call_under(())
-            unreached_proxies = unreached_proxies - outcome.reached
+            unreached_proxies = unreached_proxies - outcome.reached_proxies
             call_count += 1
             if outcome.error is None and not unreached_proxies:
                 return

@@ -101,7 +101,7 @@ class PairedSequentialTest(Struct, array_like=True):
         else:
             self.futility_score -= _SET_PASSED_PENALTY if reached_all_faults else _SET_NOT_REACHED_PENALTY
 
-    def interrupt(self) -> None:
+    def observe_lost_blocks(self) -> None:
         """Account for blocks in flight whose outcomes will never be known.
 
         Requests that fail slowly are the most likely to be in flight, so the test observes one block with the worst

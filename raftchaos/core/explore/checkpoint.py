@@ -68,7 +68,7 @@ class SearchCheckpoint(Struct, array_like=True):
     suspicious_sets: list[FaultSet] = []
     proxies: dict[str, ProxyTotals] = {}
     endpoints: list[_EndpointCheckpoint] = []
-    injected: dict[int, tuple[int, int]] = {}
+    injection_counts: dict[int, tuple[int, int]] = {}
     """For each fault, the number of times that it had an effect and the number of its requests that completed."""
 
 
@@ -122,7 +122,7 @@ def load_checkpoint(findings: Findings, space: SearchSpace) -> tuple[SearchCheck
         checkpoint.alpha_budget = AlphaBudget(highest_number=checkpoint.alpha_budget.highest_number + _UNLOGGED_TESTS)
     for test in checkpoint.tests:
         if not test.statistic.is_significant:
-            test.statistic.interrupt()
+            test.statistic.observe_lost_blocks()
     if checkpoint.global_fault_state is not None and checkpoint.global_fault_state.test is not None:
         # A randomization test (of a fault that affects all requests) is penalized by halving its evidence.
         checkpoint.global_fault_state.test.e_value /= 2

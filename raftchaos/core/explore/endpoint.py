@@ -61,7 +61,7 @@ class EndpointState:
         """The number of requests per second that can become trials while the endpoint has sets to examine."""
         self._outage_until_ms = 0.0
         self.breaker = BreakerDetector(space, baseline)
-        self.noisy = baseline.is_noisy
+        self.is_noisy = baseline.is_noisy
         """Whether so many control trials fail that no set can be proven harmless."""
         self._sets_outdated = True
         self._evaluated_trials = 0
@@ -98,7 +98,7 @@ class EndpointState:
 
         Triples, and sets that cause responses that look like errors, get only a few trials and are not proven to hold.
         """
-        if evidence.holds or evidence.reason_to_stop(self.noisy):
+        if evidence.holds or evidence.reason_to_stop(self.is_noisy):
             return False
         if len(faults) > 2 or (self.space.suspicious_sets.sets and self.space.suspicious_sets.matches(faults)):
             return evidence.touched_count - evidence.failed < SCREENING_TRIALS
@@ -106,9 +106,9 @@ class EndpointState:
 
     def undecided_reason(self, evidence: SetEvidence) -> UndecidedReason:
         """Return why a set that does not hold would be undecided if the search ended now."""
-        reason = evidence.reason_to_stop(self.noisy) or UndecidedReason.RARE
+        reason = evidence.reason_to_stop(self.is_noisy) or UndecidedReason.RARE
         # Requests that fail early reach no proxy, so more traffic would not help.
-        failing = self.baseline.is_unhealthy or (self.noisy and reason is UndecidedReason.RARE)
+        failing = self.baseline.is_unhealthy or (self.is_noisy and reason is UndecidedReason.RARE)
         return UndecidedReason.FAILS_SOMETIMES if failing else reason
 
     def update_sets(self) -> None:
@@ -250,8 +250,8 @@ class EndpointState:
         baseline = self.baseline
         if not trial.faults:
             baseline.record_control(trial, outcome.result, outcome.duration_ms)
-            if baseline.is_noisy != self.noisy:
-                self.noisy = baseline.is_noisy
+            if baseline.is_noisy != self.is_noisy:
+                self.is_noisy = baseline.is_noisy
                 self.sets_version += 1
         elif trial.reached_faults == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
             for fault in trial.faults:

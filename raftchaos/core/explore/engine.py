@@ -191,8 +191,8 @@ class SearchEngine:
                 ):
                     self._global_faults.on_node_out_of_sync(self._now_ms)
         for counts in report.injection_counts:
-            effect_count, completed_requests = self._checkpoint.injected.get(counts.fault, (0, 0))
-            self._checkpoint.injected[counts.fault] = (
+            effect_count, completed_requests = self._checkpoint.injection_counts.get(counts.fault, (0, 0))
+            self._checkpoint.injection_counts[counts.fault] = (
                 effect_count + counts.effect_count,
                 completed_requests + counts.completed_requests,
             )
@@ -443,7 +443,7 @@ class SearchEngine:
 
     def _has_unfinished_work(self) -> bool:
         endpoints = self._endpoints.values()
-        all_healthy = all(endpoint.accepts_faults and not endpoint.noisy for endpoint in endpoints)
+        all_healthy = all(endpoint.accepts_faults and not endpoint.is_noisy for endpoint in endpoints)
         awaits_recovery = self._now_ms < _ENDPOINT_TIMEOUT_MS and not all_healthy
         awaits_baseline = any(endpoint.awaits_baseline for endpoint in endpoints)
         awaits_traffic = (
@@ -481,7 +481,7 @@ class SearchEngine:
                 space, endpoints, self._confirmer.weak_spots, counts_by_suspected_set, propagation_by_proxy, is_settled
             )
         )
-        cells = [summary.downgrade_if_ineffective(self._checkpoint.injected, cell) for cell in cells]
+        cells = [summary.downgrade_if_ineffective(self._checkpoint.injection_counts, cell) for cell in cells]
         if self._exploration.look_only:
             cells = [summary.with_usage_count(space, endpoints, cell) for cell in cells]
         findings = Findings(

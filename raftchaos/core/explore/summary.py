@@ -193,7 +193,7 @@ def _merge_endpoints(
             state = FaultSetState.HELD
         elif not has_ended and not endpoint.baseline.is_unhealthy and endpoint.is_open(faults, evidence):
             state = FaultSetState.OPEN
-        elif evidence.is_unreachable and evidence.reason_to_stop(endpoint.noisy):
+        elif evidence.is_unreachable and evidence.reason_to_stop(endpoint.is_noisy):
             state = FaultSetState.NEVER_TOGETHER
         else:
             state = FaultSetState.UNDECIDED

@@ -108,13 +108,13 @@ class _NodeMonitor:
 
     Older pings are dropped, because they would give shorter leases.
     """
-    fenced: bool = False
-    stalled: bool = False
+    is_fenced: bool = False
+    is_stalled: bool = False
     knows_of_failure: bool = False
     """Whether the node is marked as failed, and a ping has shown that the node has applied its `NodeFailed`."""
     has_pinged: bool = False
     health_problems: tuple[str, ...] = ()
-    reverting: frozenset[str] = frozenset()
+    reverting_runs: frozenset[str] = frozenset()
     """The IDs of the runs whose faults the node is still trying to revert."""
     health_proposed_at: float = float("-inf")
     """The time at which the leader last proposed a change of the node's health."""
@@ -155,18 +155,18 @@ class LeaderLeases:
         self._note_progress(now, monitor, ping, node)
         monitor.has_pinged = True
         monitor.health_problems = _normalize_reasons(ping.health_problems)
-        monitor.reverting = frozenset(ping.reverting_runs)
-        if not monitor.stalled:
+        monitor.reverting_runs = frozenset(ping.reverting_runs)
+        if not monitor.is_stalled:
             monitor.answerable_at = now
         if node.status is NodeStatus.FAILED:
             if ping.applied_index >= node.failed_index:
-                monitor.fenced = monitor.stalled = False
+                monitor.is_fenced = monitor.is_stalled = False
                 monitor.knows_of_failure = True
                 monitor.answerable_at = now
             return PingVerdict.FAILED
-        if monitor.fenced:
+        if monitor.is_fenced:
             return PingVerdict.FENCED
-        if monitor.stalled:
+        if monitor.is_stalled:
             return PingVerdict.STALLED
         monitor.waiting_seq = max(monitor.waiting_seq, ping.seq)
         return PingVerdict.WAITING
@@ -217,7 +217,7 @@ class LeaderLeases:
                     return False
                 continue
             times_out = until - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT
-            if status is NodeStatus.DEGRADED or monitor.health_problems or monitor.fenced or times_out:
+            if status is NodeStatus.DEGRADED or monitor.health_problems or monitor.is_fenced or times_out:
                 return False
         return not self._live_runs
 
@@ -251,7 +251,7 @@ class LeaderLeases:
             monitor.newest_pong = max(monitor.newest_pong, ping.newest_pong)
             monitor.pong_acknowledged_at = now
         elif now - monitor.pong_acknowledged_at > _PONG_STALL_SECONDS:
-            monitor.stalled = True
+            monitor.is_stalled = True
 
     def _mark_hanging_nodes(self, now: float) -> None:
         """Mark as stalled each node that keeps pinging but does not end its runs, so that its lease expires.
@@ -265,31 +265,31 @@ class LeaderLeases:
             if monitor is None:
                 continue
             grace_seconds = limits.MAX_RUN_OVERRUN
-            if str(run.id) in monitor.reverting:
+            if str(run.id) in monitor.reverting_runs:
                 grace_seconds += limits.REVERT_FAILURE_TIMEOUT
             expected_seconds = 0.0 if run.status is RunStatus.REVERTING else run.duration_seconds
             if now - since > expected_seconds + grace_seconds:
-                monitor.stalled = True
+                monitor.is_stalled = True
 
     def _may_answer(self, ping: WaitingPing, node: Node | None) -> bool:
         monitor = self._monitors.get(ping.name)
         if node is None or monitor is None or node.status is NodeStatus.FAILED:
             return False
         same_incarnation = monitor.incarnation == ping.incarnation == node.incarnation
-        return same_incarnation and not (monitor.fenced or monitor.stalled)
+        return same_incarnation and not (monitor.is_fenced or monitor.is_stalled)
 
     def _due_command(self, now: float, monitor: _NodeMonitor, node: Node) -> Command | None:
         if node.status is NodeStatus.FAILED:
             return NodeActive(self.term, node.name, node.incarnation) if monitor.knows_of_failure else None
-        if monitor.fenced or now - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT:
-            monitor.fenced = True
+        if monitor.is_fenced or now - self._last_answerable_at(monitor) > limits.NODE_FAILURE_TIMEOUT:
+            monitor.is_fenced = True
             monitor.waiting_seq = 0
             return NodeFailed(self.term, node.name, node.incarnation)
         logged_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
         debounce_elapsed = now - monitor.health_proposed_at >= _HEALTH_DEBOUNCE_SECONDS
         if (
             monitor.has_pinged
-            and not monitor.stalled
+            and not monitor.is_stalled
             and monitor.health_problems != logged_problems
             and debounce_elapsed
         ):

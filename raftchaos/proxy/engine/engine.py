@@ -356,7 +356,7 @@ class Engine:
             if self._has_ended() or (True in pipeline.eof_sent and self._finish_if_drained(now, out)):
                 return
             next_due_at = pipeline.next_due_at()
-        elif http_filter.delivering:
+        elif http_filter.undelivered_exchanges:
             http_filter.record_delivered(now)
         self._update_passive()
         self._schedule_wake(next_due_at, out)
@@ -369,7 +369,7 @@ class Engine:
         while True:
             pipeline.advance(UPSTREAM, now, pause_upstream, out)
             pipeline.advance(DOWNSTREAM, now, pause_downstream, out)
-            if http_filter.delivering:
+            if http_filter.undelivered_exchanges:
                 http_filter.record_delivered(now)
             if self._chain.closing_toxics or pipeline.close_mode:
                 self._poll_toxics(now, out)  # Data that one toxic released may have reached the next one.
@@ -406,7 +406,7 @@ class Engine:
         elif not all(pipeline.input_ended):
             pipeline.resets_client = close_mode is CloseMode.FLUSH_AND_RESET
             pipeline.input_ended = [True, True]
-            self._http_filter.closing = True
+            self._http_filter.is_closing = True
 
     def _schedule_wake(self, earliest: float, out: list[Command]) -> None:
         earliest = min(earliest, self._chain.silence_deadline)
@@ -425,7 +425,7 @@ class Engine:
             self._finish(Reset(), out)
         elif all(pipeline.eof_sent) or self._linger_until <= now:
             self._finish(Close(), out)
-        elif self._http_filter.closing and pipeline.eof_sent[DOWNSTREAM] and self._linger_until == NEVER:
+        elif self._http_filter.is_closing and pipeline.eof_sent[DOWNSTREAM] and self._linger_until == NEVER:
             self._linger_until = now + limits.PROXY_LINGER_SECONDS
         return self.is_ended
 

@@ -32,10 +32,10 @@ class GrpcAction(StreamAction):
         self._call_id = call_id
         self._last_counted_message = [-1, -1]  # The index of the last counted message in each direction.
         self.replies_locally = fault.action == "status"
-        self.delays = fault.delays
-        self.truncate_after = fault.after_messages if fault.action == "abort" else 0
+        self.delays_messages = fault.delays
+        self.truncate_after_messages = fault.after_messages if fault.action == "abort" else 0
         self.trailers = fault.trailers
-        self.fault_name_headers = fault.fault_name_headers if self.delays else []
+        self.fault_name_headers = fault.fault_name_headers if self.delays_messages else []
 
     @property
     def fault_ended(self) -> bool:

@@ -22,7 +22,7 @@ class ProtocolFilter:
 
     __slots__ = ()
 
-    unparsable = False
+    is_unparsable = False
     """Whether parsing has failed. The rest of the connection is then relayed as opaque bytes."""
     must_reset = False
     """Whether parsing has failed after a fault changed the stream, so that opaque relaying would corrupt it."""

@@ -62,10 +62,10 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         "_request_parser",
         "close_mode",
         "command_timer",
+        "is_unparsable",
         "must_reset",
         "pipeline",
         "toxics",
-        "unparsable",
         "unparsable_counter",
     )
 
@@ -82,7 +82,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self._discarding_request = False  # Whether the current request is withheld from the server.
         self.toxics: list[Toxic] = []
         """The active toxics that act on this protocol."""
-        self.unparsable = self.must_reset = False
+        self.is_unparsable = self.must_reset = False
         self.unparsable_counter = "unread_other"
         """The name under which faults count this connection if parsing has failed. See `ProtocolError`."""
         self.close_mode: CloseMode | None = None
@@ -163,7 +163,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         try:
             self.parse_passively(direction, data)
         except ProtocolError as error:
-            self.unparsable = True
+            self.is_unparsable = True
             self.unparsable_counter = error.counter
 
     def observe_requests(self, data: bytes) -> None:
@@ -195,7 +195,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
                 self.on_server_data(data, now, out)
         except ProtocolError as error:
             self.unparsable_counter = error.counter
-            self.unparsable = True
+            self.is_unparsable = True
             # Without parsing, the filter cannot finish a change that a fault has begun.
             self.must_reset = self.has_pending_work
             self.pipeline.emit(direction, None, (unsent_data + data)[self._consumed_bytes :], now, out)

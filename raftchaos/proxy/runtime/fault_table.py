@@ -39,28 +39,28 @@ class PulseSchedule:
     """A repeating cycle of an on phase and an off phase, which begins at `starts_at` (CLOCK_BOOTTIME seconds)."""
 
     starts_at: float
-    active: float
-    dormant: float
+    active_seconds: float
+    dormant_seconds: float
 
     def is_on(self, now: float) -> bool:
         """Return whether the pulse is on at this time. The moment of a switch belongs to the new state."""
         if now < self.starts_at:
             return False
         _, elapsed_seconds = self._current_cycle(now)
-        return elapsed_seconds < self.active
+        return elapsed_seconds < self.active_seconds
 
     def next_switch_at(self, now: float) -> float:
         """Return the time of the next switch, which is always later than `now`."""
         if now < self.starts_at:
             return self.starts_at
         cycle_start, elapsed_seconds = self._current_cycle(now)
-        if elapsed_seconds < self.active:
-            return max(cycle_start + self.active, now + _MIN_SWITCH_DELAY_SECONDS)
-        return max(cycle_start + self.active + self.dormant, now + _MIN_SWITCH_DELAY_SECONDS)
+        if elapsed_seconds < self.active_seconds:
+            return max(cycle_start + self.active_seconds, now + _MIN_SWITCH_DELAY_SECONDS)
+        return max(cycle_start + self.active_seconds + self.dormant_seconds, now + _MIN_SWITCH_DELAY_SECONDS)
 
     def _current_cycle(self, now: float) -> tuple[float, float]:
         """Return the start of the current cycle, and the seconds that have elapsed since."""
-        period_seconds = self.active + self.dormant
+        period_seconds = self.active_seconds + self.dormant_seconds
         elapsed_seconds = (now - self.starts_at) % period_seconds
         return now - elapsed_seconds, elapsed_seconds
 

@@ -263,17 +263,17 @@ class TcpResetCounter:
     """Counts the TCP resets that this network namespace sends. Every refused connection causes one."""
 
     def __init__(self) -> None:
-        self._accounted = _read_resets_sent()
+        self._known_reset_count = _read_resets_sent()
 
     def exclude(self, count: int) -> None:
         """Exclude resets that the proxy sent itself, for connections that it has already counted."""
-        self._accounted += count
+        self._known_reset_count += count
 
     def take_new(self) -> int:
         """Return the number of resets since the last call, apart from those passed to `exclude`."""
-        previous_count = self._accounted
-        self._accounted = _read_resets_sent()
-        return max(0, self._accounted - previous_count)
+        previous_count = self._known_reset_count
+        self._known_reset_count = _read_resets_sent()
+        return max(0, self._known_reset_count - previous_count)
 
 
 def _read_resets_sent() -> int:

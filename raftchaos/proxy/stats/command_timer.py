@@ -17,14 +17,14 @@ class CommandTimer:
     delays of faults.
     """
 
-    __slots__ = ("_unsent_responses", "counts", "now", "pending")
+    __slots__ = ("_unsent_responses", "counts", "now", "pending_requests")
 
     def __init__(self) -> None:
         self.counts: SecondCounters | None = None
         """The counters of the connection's proxy."""
         self.now = 0.0
         """The arrival time of the data that the protocol filter is parsing."""
-        self.pending: deque[tuple[str, float, int]] = deque()
+        self.pending_requests: deque[tuple[str, float, int]] = deque()
         """The requests without a response, oldest first, each as its name, its arrival time and a repeat count."""
         # Each entry is the name, the time of the request, whether it failed, and the time of the response.
         self._unsent_responses: deque[tuple[str, float, bool, float]] = deque()
@@ -36,19 +36,19 @@ class CommandTimer:
         not counted. Beyond `limits.MAX_PIPELINED_REQUESTS` pending requests, new ones are merged into the last entry:
         they share its arrival time, and the entry is renamed to `OTHER_OPERATIONS` if the names differ.
         """
-        if len(self.pending) < limits.MAX_PIPELINED_REQUESTS:
-            self.pending.append((name, self.now, 1))
+        if len(self.pending_requests) < limits.MAX_PIPELINED_REQUESTS:
+            self.pending_requests.append((name, self.now, 1))
         else:
-            last_name, requested_at, count = self.pending.pop()
-            self.pending.append((name if name == last_name else OTHER_OPERATIONS, requested_at, count + 1))
+            last_name, requested_at, count = self.pending_requests.pop()
+            self.pending_requests.append((name if name == last_name else OTHER_OPERATIONS, requested_at, count + 1))
 
     def on_response(self, *, failed: bool) -> None:
         """Record the response to the oldest pending request, if there is one. `failed` means that it is an error."""
-        if not self.pending:
+        if not self.pending_requests:
             return
-        name, requested_at, count = self.pending.popleft()
+        name, requested_at, count = self.pending_requests.popleft()
         if count > 1:
-            self.pending.appendleft((name, requested_at, count - 1))
+            self.pending_requests.appendleft((name, requested_at, count - 1))
         if name:
             if len(self._unsent_responses) >= limits.MAX_PIPELINED_REQUESTS:
                 self.on_sent(self.now, all_responses=False)
@@ -75,10 +75,10 @@ class CommandTimer:
     def abandon_all(self) -> None:
         """Handle a closed connection: count all requests whose response has not reached the client as failed."""
         unanswered_counts = [(name, 1) for name, *_ in self._unsent_responses] + [
-            (name, count) for name, _, count in self.pending
+            (name, count) for name, _, count in self.pending_requests
         ]
         self._unsent_responses.clear()
-        self.pending.clear()
+        self.pending_requests.clear()
         for name, count in unanswered_counts:
             if name and self.counts is not None:
                 self.counts.record_abandoned_operations(name, count)

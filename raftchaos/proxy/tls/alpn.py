@@ -39,7 +39,7 @@ async def connect_with_alpn(
         except ssl.SSLError as error:
             if "application protocol" not in str(error).lower():
                 raise
-        if first_attempt.accepted:
+        if first_attempt.is_accepted:
             return
         tls.declined_http1 = True
     await connect(lambda: _AlpnDispatcher(make_endpoint, require_alpn=False), tls.context(f"{_HTTP1} h2"))
@@ -54,14 +54,14 @@ class _AlpnDispatcher(asyncio.Protocol):
     def __init__(self, make_endpoint: Callable[[], asyncio.Protocol], *, require_alpn: bool) -> None:
         self._make_endpoint = make_endpoint
         self._require_alpn = require_alpn
-        self.accepted = False
+        self.is_accepted = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         selected_protocol = transport.get_extra_info("ssl_object").selected_alpn_protocol()
         if selected_protocol is None and self._require_alpn:
             cast(asyncio.Transport, transport).abort()
             return
-        self.accepted = True
+        self.is_accepted = True
         protocol = self._make_endpoint()
         if selected_protocol == "h2":
             # The bridge is imported lazily, because few servers need it.

@@ -112,7 +112,7 @@ def _confirms_harmless_set(
             break
         if random.random() < elections:
             runner = PairedTestRunner(unpack(pack(runner.state), PairedTestState), runner_rng, 2)
-            runner.state.statistic.interrupt()
+            runner.state.statistic.observe_lost_blocks()
     return runner.is_confirmed
 
 

@@ -43,7 +43,7 @@ class Http1Filter(Http1Tracker):
         "_has_byte_toxic",
         "_response_toxics",
         "close_mode",
-        "closing",
+        "is_closing",
         "pending_server_close",
         "request_toxics",
     )
@@ -55,7 +55,7 @@ class Http1Filter(Http1Tracker):
         self._client_close_pending = False  # Whether the client closed its direction while requests were still paused.
         self.request_toxics: list[Toxic] = []
         """The active toxics that act on requests."""
-        self.closing = False
+        self.is_closing = False
         """Whether the final local reply has been sent. Further data from the client is discarded."""
         self.pending_server_close: CloseMode | None = None
         """How the server closed the connection, if that close is deferred until the local replies have been sent."""
@@ -86,14 +86,14 @@ class Http1Filter(Http1Tracker):
         requests = self._requests
         if requests.awaits_upgrade:
             # The server may need this data before it responds. Only WebSocket frames are held for a toxic.
-            upgrade = requests.current
+            upgrade = requests.current_exchange
             must_hold = (
                 any(toxic.acts_on_frames for toxic in self._all_toxics)
                 and upgrade is not None
                 and is_websocket_upgrade(upgrade)
             )
         else:
-            must_hold = requests.paused or (bool(self.request_toxics) and certainly_begins_request(requests.buffer))
+            must_hold = requests.is_paused or (bool(self.request_toxics) and certainly_begins_request(requests.buffer))
         if not must_hold:
             self._flush_partial(UPSTREAM, now, out)
         if not self._response_toxics:
@@ -117,7 +117,7 @@ class Http1Filter(Http1Tracker):
 
     def on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
         """Parse data from the client, apply the toxics, and forward the result."""
-        if self.closing:
+        if self.is_closing:
             return
         if self.non_http_counter:
             self._on_non_http_data(UPSTREAM, data, now, out)
@@ -132,7 +132,7 @@ class Http1Filter(Http1Tracker):
             return
         for fragment in self._requests.feed(data):
             self._on_request_fragment(fragment, now, out)
-            if self.close_mode is not None or self.closing:
+            if self.close_mode is not None or self.is_closing:
                 return
         self._flush_unneeded_partials(now, out)
 
@@ -142,7 +142,7 @@ class Http1Filter(Http1Tracker):
         If requests are paused behind a delayed local reply, the result is False. The filter then forwards the EOF
         itself after it has processed those requests.
         """
-        if self.pending_replies and self._requests.paused:
+        if self.pending_replies and self._requests.is_paused:
             self._client_close_pending = True
             return False
         self._flush_partial(UPSTREAM, now, out)
@@ -168,7 +168,7 @@ class Http1Filter(Http1Tracker):
         elif (
             exchange is not None and exchange.editors is not None and (editor := exchange.editors[UPSTREAM]) is not None
         ):
-            data = editor.feed(data, fragment.end)
+            data = editor.feed(data, fragment.is_last)
         if self.close_mode is not None:
             return
         if exchange is None or exchange.local_reply is None:
@@ -185,7 +185,7 @@ class Http1Filter(Http1Tracker):
                 exchange.replying_toxic = toxic
                 exchange.is_affected = True
                 self.pending_replies += 1
-                self._requests.paused = exchange.request_complete and exchange.local_reply_at > 0
+                self._requests.is_paused = exchange.request_complete and exchange.local_reply_at > 0
                 return
 
     def _edit_head(self, direction: int, exchange: Exchange, head: bytes, now: float) -> bytes:
@@ -226,7 +226,7 @@ class Http1Filter(Http1Tracker):
             self.pending_replies = self._filter.delayed_count
         exchanges = self._exchanges
         pipeline = self._pipeline
-        while exchanges and exchanges[0].local_reply is not None and not self.closing:
+        while exchanges and exchanges[0].local_reply is not None and not self.is_closing:
             exchange = exchanges[0]
             if pipeline.input_ended[DOWNSTREAM]:
                 return
@@ -242,20 +242,20 @@ class Http1Filter(Http1Tracker):
             reply = exchange.local_reply or b""
             pipeline.emit(DOWNSTREAM, exchange, reply, now, out)
             exchange.status = int(reply[_STATUS_CODE] or 0)
-            self.delivering.append(exchange)
+            self.undelivered_exchanges.append(exchange)
             if not exchange.head.keep_alive:
                 pipeline.input_ended[DOWNSTREAM] = True
-                self.closing = True
+                self.is_closing = True
         if self.pending_server_close is not None and not self._has_reply_pending():
             self.close_mode = self.pending_server_close
-        elif self._requests.paused and not exchanges:
+        elif self._requests.is_paused and not exchanges:
             self._resume_requests(now, out)
 
     def _has_reply_pending(self) -> bool:
         """Return whether the next data to send to the client is a local reply or a frame that a fault has delayed."""
         if self._filter is not None:
             return self.pending_replies > 0
-        return bool(self._exchanges) and self._exchanges[0].local_reply is not None and not self.closing
+        return bool(self._exchanges) and self._exchanges[0].local_reply is not None and not self.is_closing
 
     def next_deadline(self) -> float:
         """Return the time at which the next delayed reply or frame is due, or `NEVER`."""
@@ -274,7 +274,7 @@ class Http1Filter(Http1Tracker):
             self.pending_server_close = close_mode
             return True
         if close_mode is CloseMode.CLOSE and self._exchanges and isinstance(self._responses.body, CloseDelimitedBody):
-            self.delivering.append(self._exchanges.popleft())
+            self.undelivered_exchanges.append(self._exchanges.popleft())
         return False
 
     # ---- Data from the server
@@ -321,35 +321,35 @@ class Http1Filter(Http1Tracker):
             if fragment.kind == HEAD and not already_sent and self._response_toxics:
                 data = self._edit_head(DOWNSTREAM, exchange, data, now)
             elif editor is not None:
-                data = editor.feed(data, fragment.end)
+                data = editor.feed(data, fragment.is_last)
                 self.close_mode = editor.close_mode
             if exchange.observer is not None:
                 exchange.observer.on_response_data(exchange, data)
         self._pipeline.emit(DOWNSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
         if self.close_mode is not None:
             return
-        if fragment.end:
-            self.delivering.append(self._exchanges.popleft())
-        if self._responses.switched:
+        if fragment.is_last:
+            self.undelivered_exchanges.append(self._exchanges.popleft())
+        if self._responses.has_switched_protocols:
             self._upgrade(fragment, now, out)
-        elif fragment.end:
+        elif fragment.is_last:
             self._finish_response(now, out, is_dequeued=True)
 
     def _finish_response(self, now: float, out: list[Command], *, is_dequeued: bool = False) -> None:
         if not is_dequeued:
-            self.delivering.append(self._exchanges.popleft())
+            self.undelivered_exchanges.append(self._exchanges.popleft())
         if self.pending_replies:
             self.send_due(now, out)
-        if self._requests.paused:
+        if self._requests.is_paused:
             self._resume_requests(now, out)
 
     def _resume_requests(self, now: float, out: list[Command]) -> None:
         """Resume parsing the requests that were paused behind a declined upgrade or a delayed local reply."""
-        if self._exchanges or self.closing:
+        if self._exchanges or self.is_closing:
             return
-        self._requests.paused = False
+        self._requests.is_paused = False
         self.on_client_data(b"", now, out)
-        if self._client_close_pending and not self._requests.paused:
+        if self._client_close_pending and not self._requests.is_paused:
             self._flush_partial(UPSTREAM, now, out)
             self._pipeline.input_ended[UPSTREAM] = True
 
@@ -371,7 +371,7 @@ class Http1Filter(Http1Tracker):
         protocol_filter.on_data(direction, data[already_sent:], now, out)
         self.pending_replies = protocol_filter.delayed_count
         self.close_mode = protocol_filter.close_mode or self.close_mode
-        if protocol_filter.unparsable:
+        if protocol_filter.is_unparsable:
             if protocol_filter.must_reset:
                 self.close_mode = CloseMode.RESET
             self._drop_failed_filter()
@@ -419,8 +419,10 @@ class Http1Filter(Http1Tracker):
     def record_delivered(self, now: float) -> None:
         """Record the exchanges whose responses have been completely sent to the client."""
         oldest_queued = self._pipeline.oldest_queued_exchange(DOWNSTREAM)
-        while self.delivering and (oldest_queued is None or oldest_queued.number > self.delivering[0].number):
-            exchange = self.delivering.popleft()
+        while self.undelivered_exchanges and (
+            oldest_queued is None or oldest_queued.number > self.undelivered_exchanges[0].number
+        ):
+            exchange = self.undelivered_exchanges.popleft()
             self._record_outcome(exchange, exchange.status, now - exchange.started_at)
             self._count_if_affected(exchange)
 
@@ -431,10 +433,10 @@ class Http1Filter(Http1Tracker):
 
     def on_close(self) -> None:
         """Record the unfinished exchanges of a closed connection, and release its references."""
-        for exchange in (*self.delivering, *self._exchanges):
+        for exchange in (*self.undelivered_exchanges, *self._exchanges):
             self._record_incomplete(exchange)
             self._count_if_affected(exchange)
-        self.delivering.clear()
+        self.undelivered_exchanges.clear()
         if self._pipeline.opaque_timer is not None:
             self._pipeline.opaque_timer.abandon_request()
         self._notify_engine = _do_nothing

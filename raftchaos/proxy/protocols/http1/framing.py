@@ -124,7 +124,7 @@ class MessageFragment(NamedTuple):
     kind: str
     exchange: Exchange | None
     data: bytes
-    end: bool
+    is_last: bool
     """Whether this is the last fragment of its message."""
 
 
@@ -137,10 +137,10 @@ class RequestReader:
         "_unconfirmed",
         "body",
         "buffer",
-        "count",
-        "current",
-        "paused",
-        "unparsable",
+        "current_exchange",
+        "is_paused",
+        "is_unparsable",
+        "request_count",
         "unparsable_counter",
     )
 
@@ -150,18 +150,18 @@ class RequestReader:
         self._unconfirmed: Exchange | None = None
         self._awaits_continue = False  # Whether the client waits for `100 Continue` before it sends the body.
         self._scanned_bytes = 0  # The length of the prefix of `buffer` that is known not to contain the end of a head.
-        self.count = 0
+        self.request_count = 0
         self.buffer = b""
         """An incomplete head or, while the reader is paused, all data after the current request."""
         self.body: Body | None = None
-        self.current: Exchange | None = None
-        self.paused = False
+        self.current_exchange: Exchange | None = None
+        self.is_paused = False
         """Whether parsing is suspended until the current request has its response.
 
         This happens after an upgrade request, since its response determines the protocol of the following bytes, and
         after a request whose local reply is delayed.
         """
-        self.unparsable = False
+        self.is_unparsable = False
         """Whether the stream has turned out not to be HTTP."""
         self.unparsable_counter = ""
         """The name under which faults count the requests that are no longer parsed."""
@@ -169,12 +169,12 @@ class RequestReader:
     @property
     def awaits_upgrade(self) -> bool:
         """Whether the reader is paused by an upgrade request, so that all following data is meant for the server."""
-        return self.paused and self.current is not None and self.current.local_reply is None
+        return self.is_paused and self.current_exchange is not None and self.current_exchange.local_reply is None
 
     @property
     def is_idle(self) -> bool:
         """Whether the next byte starts a request."""
-        return not (self.buffer or self.body is not None or self.paused or self.unparsable)
+        return not (self.buffer or self.body is not None or self.is_paused or self.is_unparsable)
 
     def read_single(self, data: bytes, *, allow_body: bool = True) -> Exchange | None:
         """Return a new exchange if `data` is exactly one simple request. This shortcut handles most requests.
@@ -184,13 +184,19 @@ class RequestReader:
         Args:
             allow_body: Whether to accept a request that has a body.
         """
-        if self.buffer or self.body is not None or self.paused or self.unparsable or self._unconfirmed is not None:
+        if (
+            self.buffer
+            or self.body is not None
+            or self.is_paused
+            or self.is_unparsable
+            or self._unconfirmed is not None
+        ):
             return None
         head = parse_simple_request(data)
         if head is None or len(head.fields) + head.length != len(data) or (head.length and not allow_body):
             return None
-        self.current = exchange = Exchange(self.count, head)
-        self.count += 1
+        self.current_exchange = exchange = Exchange(self.request_count, head)
+        self.request_count += 1
         exchange.request_complete = True
         return exchange
 
@@ -201,10 +207,10 @@ class RequestReader:
             data = self.buffer + data
             self.buffer = b""
         while position < len(data):
-            if self.paused:
+            if self.is_paused:
                 self.buffer += data[position:]
                 return
-            if self.unparsable:
+            if self.is_unparsable:
                 yield MessageFragment(RAW, None, data[position:], False)
                 return
             try:
@@ -212,8 +218,8 @@ class RequestReader:
                     self._read_body(data, position) if self.body is not None else self._read_head(data, position)
                 )
             except HttpParseError as error:
-                self.unparsable = True
-                self.unparsable_counter = error.counter or (UNPARSED_OTHER_COUNTER if self.count else "")
+                self.is_unparsable = True
+                self.unparsable_counter = error.counter or (UNPARSED_OTHER_COUNTER if self.request_count else "")
                 continue
             if fragment is None:
                 self.buffer = data[position:]
@@ -224,29 +230,29 @@ class RequestReader:
 
     def _read_body(self, data: bytes, position: int) -> tuple[MessageFragment, int]:
         assert self.body is not None
-        assert self.current is not None
+        assert self.current_exchange is not None
         if self._awaits_continue:
             self._awaits_continue = False
-            if self.current.status and self.current.local_reply is None:
+            if self.current_exchange.status and self.current_exchange.local_reply is None:
                 raise AmbiguousLengthError(
                     "the request was rejected before its body, so the next bytes may be the body or a new request"
                 )
         end = self.body.consume(data, position)
         is_complete = self.body.done
         if is_complete:
-            self._finish(self.current)
+            self._finish(self.current_exchange)
         body_data = data if end - position == len(data) else data[position:end]
-        return MessageFragment(BODY, self.current, body_data, is_complete), end
+        return MessageFragment(BODY, self.current_exchange, body_data, is_complete), end
 
     def _read_head(self, data: bytes, position: int) -> tuple[MessageFragment | None, int]:
         start = position
         while position < len(data) and data[position] in b"\r\n":
             position += 1
         if position > start:  # Empty lines between requests belong to neither request.
-            return MessageFragment(BODY, self.current, data[start:position], False), position
+            return MessageFragment(BODY, self.current_exchange, data[start:position], False), position
         # A PROXY protocol header can only precede the first request.
         if (
-            not self.count
+            not self.request_count
             and data[position] in b"P\0"
             and (end := skip_proxy_protocol_header(data, position)) > position
         ):
@@ -275,10 +281,10 @@ class RequestReader:
         head = parse_request(raw_head)
         if not head.well_formed and len(data) - end > head.length:
             raise AmbiguousLineEndingError("data follows a request with bare LF line endings")
-        self.current = exchange = Exchange(self.count, head)
+        self.current_exchange = exchange = Exchange(self.request_count, head)
         if not head.well_formed:
             self._unconfirmed = exchange
-        self.count += 1
+        self.request_count += 1
         self.body = request_body(head)
         self._awaits_continue = head.expect_continue and end == len(data)
         if self.body is None:
@@ -288,7 +294,7 @@ class RequestReader:
     def _finish(self, exchange: Exchange) -> None:
         self.body = None
         exchange.request_complete = True
-        self.paused = exchange.head.upgrade if exchange.local_reply is None else exchange.local_reply_at > 0
+        self.is_paused = exchange.head.upgrade if exchange.local_reply is None else exchange.local_reply_at > 0
 
 
 class ResponseReader:
@@ -297,7 +303,15 @@ class ResponseReader:
     When a response ends, the caller must remove its exchange from the queue before it takes the next fragment.
     """
 
-    __slots__ = ("_may_get_last_chunk", "body", "buffer", "queue", "switched", "unparsable", "unparsable_counter")
+    __slots__ = (
+        "_may_get_last_chunk",
+        "body",
+        "buffer",
+        "has_switched_protocols",
+        "is_unparsable",
+        "queue",
+        "unparsable_counter",
+    )
 
     def __init__(self, queue: deque[Exchange]) -> None:
         self.queue = queue
@@ -306,9 +320,9 @@ class ResponseReader:
         self.buffer = b""
         """The bytes of an incomplete head."""
         self.body: Body | None = None
-        self.unparsable = False
+        self.is_unparsable = False
         """Whether the server has sent something that is not HTTP, or a response without a request."""
-        self.switched = False
+        self.has_switched_protocols = False
         """Whether the connection has switched to another protocol."""
         self.unparsable_counter = ""
         """The name under which faults count the requests that are no longer parsed."""
@@ -317,7 +331,11 @@ class ResponseReader:
     def is_idle(self) -> bool:
         """Whether the next byte starts a response."""
         return not (
-            self.buffer or self.body is not None or self.unparsable or self.switched or self._may_get_last_chunk
+            self.buffer
+            or self.body is not None
+            or self.is_unparsable
+            or self.has_switched_protocols
+            or self._may_get_last_chunk
         )
 
     def read_single(self, data: bytes) -> bool:
@@ -335,7 +353,7 @@ class ResponseReader:
             if body.done:
                 self.body = None
             return True
-        if self.buffer or not self.queue or self.unparsable or self.switched:
+        if self.buffer or not self.queue or self.is_unparsable or self.has_switched_protocols:
             return False
         oldest_exchange = self.queue[0]
         # Content-Length does not frame these responses.
@@ -354,7 +372,7 @@ class ResponseReader:
             data = self.buffer + data
             self.buffer = b""
         while position < len(data):
-            if self.unparsable or self.switched:
+            if self.is_unparsable or self.has_switched_protocols:
                 yield MessageFragment(RAW, None, data[position:], False)
                 return
             padding_end = self._skip_padding(data, position) if self.body is None else position
@@ -363,7 +381,7 @@ class ResponseReader:
                 position = padding_end
                 continue
             if not self.queue or self.queue[0].local_reply is not None:
-                self.unparsable = True
+                self.is_unparsable = True
                 self.unparsable_counter = UNPARSED_OTHER_COUNTER
                 continue
             try:
@@ -371,7 +389,7 @@ class ResponseReader:
                     self._read_body(data, position) if self.body is not None else self._read_head(data, position)
                 )
             except HttpParseError as error:
-                self.unparsable = True
+                self.is_unparsable = True
                 self.unparsable_counter = error.counter or UNPARSED_OTHER_COUNTER
                 continue
             if fragment is None:
@@ -414,7 +432,7 @@ class ResponseReader:
         exchange = self.queue[0]
         method = exchange.head.method
         if head.status == 101 or (method == "CONNECT" and 200 <= head.status < 300):
-            self.switched = True
+            self.has_switched_protocols = True
             exchange.status = head.status
             return MessageFragment(BODY, exchange, raw_head, True)
         if head.status < 200:

@@ -67,11 +67,11 @@ class Http1Tracker:
         "_server_closed_at",
         "_stats",
         "client_closed_at",
-        "delivering",
         "host",
         "non_http_counter",
         "pending_replies",
         "sampled",
+        "undelivered_exchanges",
         "unparsed_counter",
     )
 
@@ -99,7 +99,7 @@ class Http1Tracker:
         """The name of the counter for the connection's protocol. It is empty while that protocol is HTTP/1.1."""
         self.unparsed_counter = ""
         """The name of the counter for requests that are not parsed because they follow an ambiguous message."""
-        self.delivering: deque[Exchange] = deque()
+        self.undelivered_exchanges: deque[Exchange] = deque()
         """The exchanges whose response has been read completely but may still be queued for the client."""
         self.client_closed_at = 0.0
         """The time at which the client closed the connection, or 0 if it is still open or the server closed first."""
@@ -203,12 +203,12 @@ class Http1Tracker:
         for fragment in self._responses.feed(data):
             if self._filter is not None:
                 self._observe_non_http(DOWNSTREAM, fragment.data, now)
-            elif fragment.end:
+            elif fragment.is_last:
                 exchange = self._exchanges.popleft()
                 self._record_outcome(exchange, exchange.status, now - exchange.started_at)
-            if self._responses.switched and not self.non_http_counter:
+            if self._responses.has_switched_protocols and not self.non_http_counter:
                 self._observe_non_http(UPSTREAM, self._switch_protocols(fragment), now)
-            elif self._responses.unparsable and not self.non_http_counter:
+            elif self._responses.is_unparsable and not self.non_http_counter:
                 client_data = self._stop_parsing_http(DOWNSTREAM, fragment.data)
                 self._observe_non_http(UPSTREAM, client_data, now)
                 self._observe_non_http(DOWNSTREAM, fragment.data, now)
@@ -238,16 +238,16 @@ class Http1Tracker:
     @property
     def request_count(self) -> int:
         """The number of requests that have started on this connection."""
-        return self._requests.count
+        return self._requests.request_count
 
     def skip_exchanges(self, count: int) -> None:
         """Account for `count` exchanges that were relayed and counted without this tracker."""
-        self._requests.count += count
+        self._requests.request_count += count
 
     def is_idle(self) -> bool:
         """Return whether the connection appears to be HTTP/1.1 and has no message in progress."""
         return (
-            not (self._exchanges or self.delivering or self.non_http_counter or self._abandoned)
+            not (self._exchanges or self.undelivered_exchanges or self.non_http_counter or self._abandoned)
             and self.sampled is None
             and self._requests.is_idle
             and self._responses.is_idle
@@ -268,7 +268,7 @@ class Http1Tracker:
         exchanges = self._exchanges
         if self._filter is not None and self._filter.has_pending_work:
             return False
-        if self._requests.paused:
+        if self._requests.is_paused:
             return False
         if not exchanges:
             return True
@@ -283,7 +283,7 @@ class Http1Tracker:
         if self._filter is not None:
             return self._filter.is_full(UPSTREAM), self._filter.is_full(DOWNSTREAM)
         requests = self._requests
-        is_reader_blocked = requests.paused and (
+        is_reader_blocked = requests.is_paused and (
             not requests.awaits_upgrade or len(requests.buffer) >= limits.PROXY_BUFFER_BYTES
         )
         return is_reader_blocked or len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS, False
@@ -313,14 +313,14 @@ class Http1Tracker:
         if (
             timer is not None
             and not self.non_http_counter
-            and (self._requests.count or not self._stats.current_second.service_speaks_first)
+            and (self._requests.request_count or not self._stats.current_second.service_speaks_first)
         ):
             # On earlier connections the server sent data before the client, but it now serves HTTP.
             self._stats.current_second.service_speaks_first = False
             timer = self._pipeline.opaque_timer = None
         if timer is not None:
             return timer.poll(now, client_closed=client_closed)
-        exchanges = self.delivering or self._exchanges
+        exchanges = self.undelivered_exchanges or self._exchanges
         protocol_filter = self._filter
         if not (exchanges or protocol_filter) or self._abandoned:
             return 0.0
@@ -357,7 +357,7 @@ class Http1Tracker:
 
     def _abandon_exchanges(self) -> None:
         """Record all open exchanges as incomplete, because the client has gone."""
-        for exchange in (*self.delivering, *self._exchanges):
+        for exchange in (*self.undelivered_exchanges, *self._exchanges):
             self._record_incomplete(exchange)
         if self._filter is not None:
             self._filter.on_close()
@@ -379,7 +379,7 @@ class Http1Tracker:
 
     def _drop_failed_filter(self) -> None:
         """Remove the protocol filter if it can no longer parse the connection, which then becomes opaque."""
-        if self._filter is not None and self._filter.unparsable:
+        if self._filter is not None and self._filter.is_unparsable:
             if isinstance(self._filter, RequestResponseFilter):
                 self.add_protocol_note(self._filter.protocol, self._filter.unparsable_counter)
             self._filter = None
@@ -401,7 +401,7 @@ class Http1Tracker:
             data: The first bytes that are not HTTP/1.1.
         """
         client_data = self._requests.buffer
-        is_before_first_request = self._requests.count == 0
+        is_before_first_request = self._requests.request_count == 0
         oldest_request_time = self._exchanges[0].started_at if self._exchanges else 0.0
         self.non_http_counter = SKIPPED_NOT_HTTP
         if is_before_first_request:
@@ -414,8 +414,8 @@ class Http1Tracker:
                 self.unparsed_counter = self._responses.unparsable_counter
         if self._pipeline.command_timer is not None:
             self._pipeline.command_timer.counts = self._stats.current_second
-        self._requests.unparsable = self._responses.unparsable = True
-        self._requests.paused = False
+        self._requests.is_unparsable = self._responses.is_unparsable = True
+        self._requests.is_paused = False
         self._requests.buffer = self._responses.buffer = b""
         self._flushed_bytes = [0, 0]
         self._exchanges.clear()

@@ -78,13 +78,13 @@ class Frame(NamedTuple):
 class _PartialDataFrame:
     """A DATA frame that has not been received completely."""
 
-    __slots__ = ("flags", "padding", "remaining", "stream_id")
+    __slots__ = ("flags", "padding_bytes", "remaining_bytes", "stream_id")
 
     def __init__(self, flags: int, stream_id: int, remaining: int, padding: int) -> None:
         self.flags = flags
         self.stream_id = stream_id
-        self.remaining = remaining
-        self.padding = padding
+        self.remaining_bytes = remaining
+        self.padding_bytes = padding
 
 
 class FrameReader:
@@ -170,11 +170,11 @@ class FrameReader:
 
     def _read_data(self, data_frame: _PartialDataFrame, header_size: int) -> Frame:
         """Return the available part of a DATA frame. `header_size` is 0 for all parts but the first."""
-        raw = self._buffer[self._offset : self._offset + header_size + data_frame.remaining]
+        raw = self._buffer[self._offset : self._offset + header_size + data_frame.remaining_bytes]
         received_bytes = len(raw) - header_size
-        payload_size = max(0, min(received_bytes, data_frame.remaining - data_frame.padding))
-        data_frame.remaining -= received_bytes
-        is_last_part = data_frame.remaining == 0
+        payload_size = max(0, min(received_bytes, data_frame.remaining_bytes - data_frame.padding_bytes))
+        data_frame.remaining_bytes -= received_bytes
+        is_last_part = data_frame.remaining_bytes == 0
         if is_last_part:
             self._data_frame = None
         # The Pad Length field is flow-controlled, too.
@@ -258,31 +258,39 @@ class HeaderBlockDecoder:
 class DirectionState:
     """The parsers and the output queue of one direction of a connection."""
 
-    __slots__ = ("decoder", "deferred", "flushed_bytes", "output", "reader", "reencodes_headers", "relaying_data_frame")
+    __slots__ = (
+        "decoder",
+        "deferred_frames",
+        "flushed_bytes",
+        "is_relaying_data_frame",
+        "output",
+        "reader",
+        "reencodes_headers",
+    )
 
     def __init__(self, preface: bytes) -> None:
         self.reader = FrameReader(preface)
         self.decoder = HeaderBlockDecoder()
         self.flushed_bytes = 0  # The length of the prefix of the reader's buffer that was already relayed.
-        self.relaying_data_frame = False  # Whether part of a DATA frame has been relayed unchanged.
+        self.is_relaying_data_frame = False  # Whether part of a DATA frame has been relayed unchanged.
         self.reencodes_headers = False  # Whether the receiver's HPACK table no longer matches the sender's.
         self.output: list[bytes] = []  # The bytes to send for the current event.
-        self.deferred: list[bytes] = []  # Frames that wait for the end of a partially relayed frame.
+        self.deferred_frames: list[bytes] = []  # Frames that wait for the end of a partially relayed frame.
 
     @property
     def is_mid_frame(self) -> bool:
         """Whether a frame has been relayed in part, so that no other frame may be inserted."""
-        return self.relaying_data_frame or self.flushed_bytes > 0
+        return self.is_relaying_data_frame or self.flushed_bytes > 0
 
     def enqueue(self, data: bytes) -> None:
         """Queue complete frames for sending at the next frame boundary."""
-        (self.deferred if self.is_mid_frame else self.output).append(data)
+        (self.deferred_frames if self.is_mid_frame else self.output).append(data)
 
     def take_output(self) -> bytes:
         """Remove and return the bytes that can be sent now."""
         if not self.is_mid_frame:
-            self.output += self.deferred
-            self.deferred = []
+            self.output += self.deferred_frames
+            self.deferred_frames = []
         data = b"".join(self.output)
         self.output = []
         return data

@@ -39,16 +39,16 @@ class Http2Filter(ProtocolFilter):
         "_delayed_bytes",
         "_delayed_streams",
         "_directions",
+        "_is_modified",
         "_last_stream_id",
-        "_modified",
         "_now",
         "_pipeline",
         "_stream_count",
         "_streams",
         "_toxics",
+        "is_unparsable",
         "must_reset",
         "stats",
-        "unparsable",
     )
 
     def __init__(self, pipeline: Pipeline, stats: ProxyCounters) -> None:
@@ -61,11 +61,11 @@ class Http2Filter(ProtocolFilter):
         self._last_stream_id = 0
         self._stream_count = 0
         self._toxics: list[Toxic] = []
-        self._modified = False
+        self._is_modified = False
         self._delayed_streams: dict[Http2Stream, None] = {}  # An ordered set.
         self._delayed_bytes = [0, 0]  # Indexed by direction.
         self._deadlines: list[tuple[float, int, int]] = []  # A heap of (due time, stream ID, direction).
-        self.unparsable = False
+        self.is_unparsable = False
         self.must_reset = False
 
     # ---- Tracking
@@ -78,9 +78,9 @@ class Http2Filter(ProtocolFilter):
                 stream, _, _ = self._track_frame(direction, frame)
                 self._retire_if_closed(stream)
         except Http2ParseError:
-            self.unparsable = True
+            self.is_unparsable = True
         state.flushed_bytes = len(state.reader.buffer)
-        state.relaying_data_frame = state.reader.in_data_frame
+        state.is_relaying_data_frame = state.reader.in_data_frame
 
     def _track_frame(self, direction: int, frame: Frame) -> tuple[Http2Stream | None, HeaderList, list[int]]:
         """Update the connection's state for a frame.
@@ -118,7 +118,7 @@ class Http2Filter(ProtocolFilter):
     def _open_stream(self, stream_id: int, fields: HeaderList) -> Http2Stream | None:
         self._last_stream_id = stream_id
         if len(self._streams) >= limits.MAX_HTTP2_STREAMS:
-            if not self._modified:
+            if not self._is_modified:
                 raise Http2ParseError("too many open streams to track")
             # REFUSED_STREAM tells the client that it can safely retry (RFC 9113, 8.7).
             self._directions[DOWNSTREAM].enqueue(http2_codec.rst_stream_frame(stream_id, http2_codec.REFUSED_STREAM))
@@ -170,7 +170,7 @@ class Http2Filter(ProtocolFilter):
                 stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], can_intercept=False
             )
         self._emit_output(now, out)
-        if not self._toxics and not self._modified:
+        if not self._toxics and not self._is_modified:
             for direction in DIRECTIONS:
                 self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
@@ -189,7 +189,7 @@ class Http2Filter(ProtocolFilter):
             stream.messages_since_action = 0
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
-        if not self._toxics and not self._modified:
+        if not self._toxics and not self._is_modified:
             self.observe(direction, data, now)
             self._pipeline.emit(direction, None, data, now, out)
             return
@@ -203,11 +203,11 @@ class Http2Filter(ProtocolFilter):
                 unrelayed_data = b""
                 self._relay_frame(direction, frame, stream, fields, message_ends, now)
                 self._retire_if_closed(stream)
-                if not state.is_mid_frame and state.deferred:
+                if not state.is_mid_frame and state.deferred_frames:
                     state.output.append(state.take_output())
         except Http2ParseError:
-            self.unparsable = True
-            self.must_reset = self._modified
+            self.is_unparsable = True
+            self.must_reset = self._is_modified
             state.output.append((unrelayed_data + state.reader.buffer)[state.flushed_bytes :])
             self._directions[1 - direction].output.append(self._take_partial_frame(1 - direction))
         self._emit_output(now, out)
@@ -225,10 +225,15 @@ class Http2Filter(ProtocolFilter):
         state = self._directions[direction]
         already_sent = state.flushed_bytes
         state.flushed_bytes = 0
-        if already_sent or state.relaying_data_frame or not frame.stream_id or (stream is None and not self._modified):
+        if (
+            already_sent
+            or state.is_relaying_data_frame
+            or not frame.stream_id
+            or (stream is None and not self._is_modified)
+        ):
             # A frame passes unchanged if the receiver already has part of it, or if no fault can apply to it.
             state.output.append(frame.raw[already_sent:])
-            state.relaying_data_frame = frame.kind == http2_codec.DATA and not frame.is_last_part
+            state.is_relaying_data_frame = frame.kind == http2_codec.DATA and not frame.is_last_part
             if stream is not None:
                 stream.offered_to_toxics = True
         elif stream is None or (stream.action is not None and stream.action.replies_locally):
@@ -251,7 +256,7 @@ class Http2Filter(ProtocolFilter):
     def _refund_window(self, direction: int, byte_count: int, stream_id: int = 0) -> None:
         """Return flow-control credit to the sender for dropped bytes, which the receiver will never acknowledge."""
         if byte_count:
-            self._modified = True
+            self._is_modified = True
             self._directions[1 - direction].enqueue(http2_codec.window_update_frame(stream_id, byte_count))
 
     def _relay_headers(self, direction: int, frame: Frame, stream: Http2Stream, fields: HeaderList, now: float) -> None:
@@ -266,7 +271,7 @@ class Http2Filter(ProtocolFilter):
         action = stream.action
         if action is not None and action.replies_locally:
             state.reencodes_headers = True
-            if action.delays:
+            if action.delays_messages:
                 self._schedule_local_reply(stream, action, frame, now)
             else:
                 self._terminate_stream(stream, action)
@@ -292,7 +297,7 @@ class Http2Filter(ProtocolFilter):
                 now,
             )
         elif state.reencodes_headers:
-            self._modified = True
+            self._is_modified = True
             state.enqueue(http2_codec.headers_frame(stream.stream_id, fields, end=frame.ends_stream))
         else:
             state.enqueue(frame.raw)
@@ -305,12 +310,14 @@ class Http2Filter(ProtocolFilter):
         action_applies = action is not None and direction in action.directions and stream.is_grpc
         payload = frame.payload
         should_truncate = False
-        if action is not None and action_applies and action.truncate_after:
-            should_truncate = stream.messages_since_action + len(message_ends) >= action.truncate_after
+        if action is not None and action_applies and action.truncate_after_messages:
+            should_truncate = stream.messages_since_action + len(message_ends) >= action.truncate_after_messages
             if should_truncate:
-                payload = payload[: message_ends[action.truncate_after - stream.messages_since_action - 1]]
+                payload = payload[: message_ends[action.truncate_after_messages - stream.messages_since_action - 1]]
             stream.messages_since_action += len(message_ends)
-        must_delay = stream.has_delayed_frames(direction) or (action is not None and action_applies and action.delays)
+        must_delay = stream.has_delayed_frames(direction) or (
+            action is not None and action_applies and action.delays_messages
+        )
         if (
             frame.is_first_part
             and not must_delay
@@ -318,7 +325,7 @@ class Http2Filter(ProtocolFilter):
             and (frame.is_last_part or not action_applies)
         ):
             state.enqueue(frame.raw)
-            state.relaying_data_frame = not frame.is_last_part
+            state.is_relaying_data_frame = not frame.is_last_part
             return
         # Re-encoding drops the padding, so the stream's window is refunded for it. The connection's window is refunded
         # for all dropped bytes.
@@ -327,7 +334,7 @@ class Http2Filter(ProtocolFilter):
         frames = b""
         if payload or (frame.ends_stream and not should_truncate):
             frames = http2_codec.data_frame(stream.stream_id, payload, end=frame.ends_stream and not should_truncate)
-        self._modified = True
+        self._is_modified = True
         if must_delay:
             self._delay_frame(stream, direction, frames, frame, len(message_ends), now)
         elif frames:
@@ -347,7 +354,7 @@ class Http2Filter(ProtocolFilter):
 
     def _terminate_stream(self, stream: Http2Stream, action: StreamAction) -> None:
         """End the stream with the action's trailers or with a reset. Its later frames are dropped."""
-        self._modified = True
+        self._is_modified = True
         to_client = self._directions[DOWNSTREAM]
         to_server = self._directions[UPSTREAM]
         if action.trailers is None:
@@ -382,7 +389,7 @@ class Http2Filter(ProtocolFilter):
         self, stream: Http2Stream, direction: int, data: bytes, frame: Frame, completed_messages: int, now: float
     ) -> None:
         """Queue `data` in place of `frame`, which completes `completed_messages` gRPC messages."""
-        self._modified = True
+        self._is_modified = True
         action = stream.action
         due_time = now
         if action is not None and stream.message_counters is not None and _delays_direction(action, direction):
@@ -462,14 +469,14 @@ class Http2Filter(ProtocolFilter):
 
     @property
     def has_pending_work(self) -> bool:
-        return self._modified or any(len(state.reader.buffer) > state.flushed_bytes for state in self._directions)
+        return self._is_modified or any(len(state.reader.buffer) > state.flushed_bytes for state in self._directions)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM:
             for stream in list(self._delayed_streams):
                 self._release_due_frames(stream, direction, NEVER)
         self._emit_output(now, out)
-        if not self._modified:
+        if not self._is_modified:
             self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
     def _take_partial_frame(self, direction: int) -> bytes:
@@ -486,4 +493,4 @@ class Http2Filter(ProtocolFilter):
 
 
 def _delays_direction(action: StreamAction, direction: int) -> bool:
-    return action.delays and direction in action.directions
+    return action.delays_messages and direction in action.directions

@@ -70,16 +70,23 @@ class GrpcMessageCounter:
 class StreamAction:
     """A toxic's instructions for one stream: reply to it, truncate it or delay it."""
 
-    __slots__ = ("delays", "directions", "fault_name_headers", "replies_locally", "trailers", "truncate_after")
+    __slots__ = (
+        "delays_messages",
+        "directions",
+        "fault_name_headers",
+        "replies_locally",
+        "trailers",
+        "truncate_after_messages",
+    )
 
     def __init__(self, directions: tuple[int, ...] = ()) -> None:
         self.directions = directions
         """The directions whose messages are counted or delayed."""
         self.replies_locally = False
         """Whether the proxy responds with `trailers` itself, so that the server never sees the stream."""
-        self.truncate_after = 0
+        self.truncate_after_messages = 0
         """The number of further messages after which the stream is ended, or 0 for no limit."""
-        self.delays = False
+        self.delays_messages = False
         """Whether messages are delayed until their `due_time`."""
         self.trailers: HeaderList | None = None
         """The trailers with which to end the stream, or None to reset it."""

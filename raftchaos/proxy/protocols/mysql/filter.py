@@ -126,7 +126,7 @@ class MySqlFilter(RequestResponseFilter):
             return
         # `data[4:5]` is the first byte of the payload, after the packet header.
         self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
-        if self.command_timer.pending:
+        if self.command_timer.pending_requests:
             # Rows are not parsed, so a command is timed until the first byte of its response.
             self.command_timer.on_response(failed=self._replacement_response is not None or data[4:5] == _ERR)
         if self._pending_prepare is not None:

@@ -145,7 +145,7 @@ class PostgresFilter(RequestResponseFilter):
                 raise ProtocolError("unread_tls")
         previous_tail = self._server_tail
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
-        if len(self.command_timer.pending) > 1:  # In a pipeline, responses can end anywhere in the data.
+        if len(self.command_timer.pending_requests) > 1:  # In a pipeline, responses can end anywhere in the data.
             *responses, remainder = (previous_tail + data).split(postgres_codec.READY_FOR_QUERY_HEADER)
             # A response that ended within the previous read has already been counted.
             del responses[: previous_tail[:-1].count(postgres_codec.READY_FOR_QUERY_HEADER)]

@@ -43,11 +43,11 @@ class FrameSlice(NamedTuple):
 class FrameReader:
     """Splits one direction into frame slices. An incomplete header stays in `buffer`."""
 
-    __slots__ = ("_compressed", "_is_final_frame", "_message_count", "_message_index", "_remaining", "buffer")
+    __slots__ = ("_compressed", "_is_final_frame", "_message_count", "_message_index", "_remaining_bytes", "buffer")
 
     def __init__(self) -> None:
         self.buffer = b""
-        self._remaining = 0  # The missing bytes of the current frame.
+        self._remaining_bytes = 0  # The missing bytes of the current frame.
         self._message_count = 0
         self._message_index = -1
         self._is_final_frame = False
@@ -56,7 +56,7 @@ class FrameReader:
     @property
     def at_frame_boundary(self) -> bool:
         """Whether the last frame has ended and the next one has not started."""
-        return not self.buffer and self._remaining == 0
+        return not self.buffer and self._remaining_bytes == 0
 
     def feed(self, data: bytes) -> Iterator[FrameSlice]:
         """Yield the slices of `data` in order."""
@@ -65,9 +65,9 @@ class FrameReader:
             self.buffer = b""
         position = 0
         while position < len(data):
-            if self._remaining:
-                end = min(len(data), position + self._remaining)
-                self._remaining -= end - position
+            if self._remaining_bytes:
+                end = min(len(data), position + self._remaining_bytes)
+                self._remaining_bytes -= end - position
                 yield self._make_slice(data[position:end], 0, starts_message=False)
                 position = end
                 continue
@@ -76,13 +76,13 @@ class FrameReader:
                 self.buffer = data[position:]
                 return
             starts_message = self._parse_header(data, position)
-            end = min(len(data), position + header_size + self._remaining)
-            self._remaining -= end - position - header_size
+            end = min(len(data), position + header_size + self._remaining_bytes)
+            self._remaining_bytes -= end - position - header_size
             yield self._make_slice(data[position:end], header_size, starts_message=starts_message)
             position = end
 
     def _make_slice(self, data: bytes, header_size: int, *, starts_message: bool) -> FrameSlice:
-        ends_message = self._is_final_frame and self._remaining == 0 and self._message_index >= 0
+        ends_message = self._is_final_frame and self._remaining_bytes == 0 and self._message_index >= 0
         return FrameSlice(data, header_size, self._message_index, starts_message, ends_message, self._compressed)
 
     def _parse_header(self, data: bytes, position: int) -> bool:
@@ -104,7 +104,7 @@ class FrameReader:
             (length,) = struct.unpack_from(">H", data, position + 2)
         elif length == _LENGTH_64_BIT:
             (length,) = struct.unpack_from(">Q", data, position + 2)
-        self._remaining = length
+        self._remaining_bytes = length
         return starts_message
 
 
