@@ -91,7 +91,7 @@ MUTANTS = (
     Mutant(
         "lease rule 5: a fenced node gets no pong",
         "core.leases.leader_leases:LeaderLeases._may_answer",
-        "stalled",
+        "is_stalled",
         SCHEDULES,
         "return same_incarnation",
     ),

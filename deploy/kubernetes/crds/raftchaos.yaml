@@ -75,7 +75,7 @@ spec:
                       minLength: 1
                       maxLength: 63
                   selector:
-                    description: Labels that a node must all have.
+                    description: Selects the nodes that have all of these labels.
                     type: object
                     maxProperties: 64
                     additionalProperties:
@@ -149,8 +149,8 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     during:
-                      description: 'When the probe must pass: before (the first fault), chaos (while the steps run), after
-                        (the steps); default all three.'
+                      description: 'When the probe must pass: before (before the first fault), chaos (while the steps run),
+                        after (after the steps); default all three.'
                       type: array
                       default:
                       - before
@@ -183,7 +183,7 @@ spec:
                       exclusiveMinimum: true
                     hiccupSeconds:
                       description: Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value
-                        detects a breach sooner, but aborts more tasks whose service is healthy.
+                        detects an unhealthy service sooner, but aborts more tasks whose service is healthy.
                       type: integer
                       default: 5
                       minimum: 0
@@ -215,10 +215,10 @@ spec:
                 type: array
                 maxItems: 10
                 items:
-                  description: 'Requests that are sent at a constant rate, whether or not the service responds, from the time
-                    the task is
+                  description: 'Requests that are sent at a constant rate, whether or not the service responds.
 
-                    accepted until it ends.'
+
+                    They are sent from the time the task is accepted until it ends.'
                   type: object
                   required:
                   - requestsPerSecond
@@ -226,8 +226,8 @@ spec:
                   properties:
                     url:
                       description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed,
-                        and a status of 400 or above is a failure. With `ledger`, it may also be a Redis, PostgreSQL or Kafka
-                        URL.
+                        and a status of 400 or above is a failure. With a write audit (`ledger`), it may also be a Redis,
+                        PostgreSQL or Kafka URL.
                       type: string
                       maxLength: 1024
                     address:
@@ -272,7 +272,7 @@ spec:
                       exclusiveMinimum: true
                     ledger:
                       description: 'Write audit: each request writes a numbered record, and every confirmed record must still
-                        exist after the faults. Either `{}` or {read, ordered, allow, retries, settleSeconds}.'
+                        exist after the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds}.'
                       type: object
                       properties:
                         read:
@@ -300,8 +300,9 @@ spec:
                           maximum: 5
                         settleSeconds:
                           description: Delay between the last fault and reading the records back, in seconds; default 15.
-                            A demoted Redis master keeps confirming writes for 11 s before it discards them. If `read` is
-                            set, missing records get the same time again to appear.
+                            A demoted Redis master keeps confirming writes for 11 s before it discards them, so a shorter
+                            delay could miss that loss. If `read` is set and records are missing, raftchaos waits this long
+                            once more for them to appear.
                           type: number
                           default: 15.0
                           minimum: 0
@@ -393,8 +394,8 @@ spec:
                     retries:
                       description: Maximum number of retries, 0 to 10. A step is retried if a fault fails, or if its node
                         is lost and another node can take over (leaderAssigned, peerToPeer). If omitted, the step is retried
-                        once after a lost node, and not after a failure. A one-shot fault is never retried if it may already
-                        have happened.
+                        once if its node is lost, and never if a fault fails. A one-shot fault is never retried if it may
+                        already have happened.
                       type: integer
                       minimum: 0
                       maximum: 10
@@ -409,7 +410,7 @@ spec:
                       type: object
                       properties:
                         selector:
-                          description: Labels that a pod must all have; if omitted, all pods in `namespace`.
+                          description: Selects the pods that have all of these labels; if omitted, all pods in `namespace`.
                           type: object
                           maxProperties: 64
                           additionalProperties:
@@ -421,7 +422,7 @@ spec:
                           minLength: 1
                           maxLength: 63
                         nodeSelector:
-                          description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                          description: Selects the pods whose Kubernetes node has all of these labels, such as topology.kubernetes.io/zone
                             or kubernetes.io/hostname; if omitted, any node.
                           type: object
                           maxProperties: 64
@@ -492,7 +493,7 @@ spec:
                             minLength: 1
                             maxLength: 63
                           nodeSelector:
-                            description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                            description: Selects the pods whose Kubernetes node has all of these labels, such as topology.kubernetes.io/zone
                               or kubernetes.io/hostname; if omitted, any node.
                             type: object
                             maxProperties: 64
@@ -744,8 +745,8 @@ spec:
                       minLength: 1
                       maxLength: 63
                     at:
-                      description: 'When the hook runs: start (before the first fault, which waits for the hook), end (after
-                        the last fault is reverted and the service''s recovery has been observed), or both.'
+                      description: 'When the hook runs: start (the first fault is not injected until the hook has finished),
+                        end (after the last fault is reverted and the service''s recovery has been observed), or both.'
                       type: array
                       minItems: 1
                       x-kubernetes-list-type: set
@@ -822,7 +823,7 @@ spec:
                       maximum: 1000
                     breakerOpensWithinSeconds:
                       description: 'For a proxy: maximum time from the first fault until clients stop sending requests, in
-                        seconds. They must stop while the fault is active.'
+                        seconds. The clients must stop before the fault ends.'
                       type: number
                       maximum: 86400.0
                       minimum: 0
@@ -855,8 +856,8 @@ spec:
                     maximum: 100
                   abortOnHealthBelow:
                     description: Minimum health score of each target, above 0, at most 100. This is shorthand for a steady-state
-                      health probe that applies from before the first fault until the last fault is reverted. Three consecutive
-                      5 s samples that are lower or unknown are a breach.
+                      health probe that applies from before the first fault until the last fault is reverted. The probe fails
+                      if the score is lower or unknown in three consecutive 5 s samples.
                     type: number
                     maximum: 100
                     minimum: 0
@@ -869,8 +870,8 @@ spec:
                     minimum: 0
                     exclusiveMinimum: true
                   failedRequestsAtMost:
-                    description: 'For a search: the number of requests that its faults may cause to fail before the search
-                      ends; if omitted, 2000.'
+                    description: 'For a search: the search ends once its faults have made this many requests fail; if omitted,
+                      2000.'
                     type: integer
                     minimum: 1
                     maximum: 1000000000
@@ -949,8 +950,8 @@ spec:
                     type: string
               retarget:
                 description: 'What happens if a process or pod exits while a fault affects it. never (the default): the fault
-                  ends too; replacements: the fault moves to the replacement for the remaining time, at most 5 times on each
-                  node. Not available in peerToPeer mode, where any node could claim the remaining time.'
+                  ends too; replacements: the fault moves to the replacement process or pod for the remaining time, at most
+                  5 times on each node. Not available in peerToPeer mode, where any node could claim the rest of the step.'
                 type: string
                 enum:
                 - never
@@ -975,7 +976,7 @@ spec:
                 type: object
                 properties:
                   selector:
-                    description: Labels that a pod must all have; if omitted, all pods in `namespace`.
+                    description: Selects the pods that have all of these labels; if omitted, all pods in `namespace`.
                     type: object
                     maxProperties: 64
                     additionalProperties:
@@ -987,8 +988,8 @@ spec:
                     minLength: 1
                     maxLength: 63
                   nodeSelector:
-                    description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone or
-                      kubernetes.io/hostname; if omitted, any node.
+                    description: Selects the pods whose Kubernetes node has all of these labels, such as topology.kubernetes.io/zone
+                      or kubernetes.io/hostname; if omitted, any node.
                     type: object
                     maxProperties: 64
                     additionalProperties:
@@ -1058,7 +1059,7 @@ spec:
                       minLength: 1
                       maxLength: 63
                     nodeSelector:
-                      description: Labels that a pod's Kubernetes node must all have, such as topology.kubernetes.io/zone
+                      description: Selects the pods whose Kubernetes node has all of these labels, such as topology.kubernetes.io/zone
                         or kubernetes.io/hostname; if omitted, any node.
                       type: object
                       maxProperties: 64
