@@ -7,14 +7,14 @@ Modules defer slow imports to the functions that need them, because imports take
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
 - `options`, `timeparse` and `completion` parse and complete arguments; `init_prompts` asks the questions of `init`.
-- `connection` calls a peer, with the credentials that `contexts` has stored.
+- `connection` calls a peer, and `contexts` stores the credentials for those calls.
 - `files` reads experiments and writes reports; `csv_readings` reads time series.
 - `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
 - `local_peer` starts a peer in the background for a user who has no cluster.
-- `error_text` formats errors, and `hints` explains why an experiment tested nothing.
+- `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
 
 The files are in `cli/` at the top of the repository, where they are easy to find. The symbolic link `raftchaos/cli`
-makes them `raftchaos.cli`, so that they are imported, checked and installed with the package.
+points to that folder, so the files are imported, checked and installed as the subpackage `raftchaos.cli`.
 """
 
 import gc
@@ -34,7 +34,10 @@ def reduce_garbage_collection() -> None:
 
 
 def start() -> int:
-    """Run the installed command. Ctrl-C prints no traceback, even while modules are still being imported."""
+    """Run the command line; this is the entry point of the installed `raftchaos` script.
+
+    Ctrl-C prints no traceback, even while modules are still being imported.
+    """
     reduce_garbage_collection()
     try:
         from raftchaos.cli.main import run_and_exit

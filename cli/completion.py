@@ -1,6 +1,7 @@
-"""Completion of names: abbreviated task IDs, and shell completion with names fetched from the cluster.
+"""Expansion of abbreviated task IDs, and shell completion of names such as those of tasks, nodes and proxies.
 
-A *task* is a submitted experiment. Its ID begins with the experiment's name.
+A *task* is a submitted experiment. Its ID begins with the experiment's name. Most names are fetched from a *peer* (a
+raftchaos server).
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ _COMPLETION_TIMEOUT_SECONDS: Final = 1.5
 
 
 async def with_task_id(client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
-    """Call `request` with `task`. If no task has that ID, expand it with `expand_task_id` and try again."""
+    """Call `request` with `task` as the task ID.
+
+    If no task has that ID, expand `task` with `expand_task_id` and call `request` again.
+    """
     try:
         return await request(task)
     except NotFound:
@@ -35,19 +39,20 @@ async def with_task_id(client: Client, task: str, request: Callable[[str], Await
 
 
 async def expand_task_id(client: Client, task: str) -> str:
-    """Expand an experiment's name to the ID of its newest task, or a prefix to the ID of a recent task.
+    """Return the full ID of the task that `task` refers to, or `task` unchanged if nothing matches.
 
-    Returns `task` unchanged if nothing matches.
+    `task` is either the name of an experiment, which selects that experiment's newest task, or a prefix of the ID of a
+    recent task.
 
     Raises:
         UsageError: The prefix matches several tasks.
     """
-    if not task:  # An unset variable in a script would be a prefix of every ID.
+    if not task:  # An empty string, such as from an unset shell variable, would be a prefix of every ID.
         return task
-    rows = (await client.tasks(limit=limits.MAX_PAGE_SIZE)).tasks
-    if same_name := [row for row in rows if row.name == task]:
-        return max(same_name, key=lambda row: row.submitted_ms).id
-    task_ids = [row.id for row in rows]
+    recent_tasks = (await client.tasks(limit=limits.MAX_PAGE_SIZE)).tasks
+    if tasks_of_experiment := [summary for summary in recent_tasks if summary.name == task]:
+        return max(tasks_of_experiment, key=lambda summary: summary.submitted_ms).id
+    task_ids = [summary.id for summary in recent_tasks]
     matches = [task_id for task_id in task_ids if task_id.startswith(task)]
     if not matches or task in task_ids:
         return task

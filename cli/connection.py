@@ -1,4 +1,7 @@
-"""API calls to the peers (raftchaos servers) that `--peer` names, with the credentials of the current user."""
+"""API calls from the command line to *peers* (raftchaos servers).
+
+The calls go to the addresses in `--peer` and use the credentials of the current user.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +44,8 @@ def call_peer(
         peers: The value of `--peer`.
         request: The coroutine function that makes the API calls.
         warn_if_stale: Whether to print a warning on stderr if the response may be out of date.
-        allow_fallback: Whether the most recent login may replace a missing local peer. See
-            `raftchaos.cli.contexts.credentials_for`.
+        allow_fallback: Whether to call the cluster of the most recent `raftchaos login` if no peer runs on this
+            machine. See `raftchaos.cli.contexts.credentials_for`.
     """
     import asyncio
 
@@ -52,11 +55,12 @@ def call_peer(
     peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
     if context is not None and peers != (os.environ.get(PEER_VARIABLE) or DEFAULT_API):
+        # Remember a non-default `--peer`, so that the commands suggested in hints can include it.
         context.meta[PEERS_META_KEY] = peers
 
     async def run_request() -> T:
-        # The handler does nothing, but installing any handler makes every signal wake the event loop. Otherwise a
-        # Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
+        # Install a no-op handler for SIGURG. Once the event loop has a handler for any signal, every signal wakes it.
+        # Without this, a Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
         if threading.current_thread() is threading.main_thread():
             asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
         async with Client(peer_addresses, credentials=credentials) as client:
@@ -74,11 +78,12 @@ def call_peer(
 
 
 def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
-    """Return the error's hint, adapted to the peers that the user named and to the project in the current folder."""
+    """Return the error's hint, adapted to the user's `--peer` and to any peer configuration in `./chaos`."""
     hint = error.hint
-    if local_peer := error.details.get("meant"):  # The user probably meant this peer, which runs on another port.
+    # "meant" is the address of a peer that runs on this machine on another port. The user probably meant that peer.
+    if local_peer := error.details.get("meant"):
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
-    # Suggest the project's configuration, because a peer that is started without it has no proxies.
+    # Suggest the configuration that `raftchaos init` wrote, because a peer that is started without it has no proxies.
     if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
     if PEERS_META_KEY not in context.meta:

@@ -3,7 +3,7 @@
 Each *peer* (a running `raftchaos peer`) records metrics of its machine and of the traffic through its proxies.
 
 - `anomalies`, `insights` and `health` show what a peer has computed from these metrics.
-- `impact` shows how a *task* (a submitted experiment) changed them.
+- `impact` shows how a *task* (a submitted experiment) changed these metrics.
 - `forecast` and `trend` analyze a single recorded metric.
 - `decompose` splits a recorded metric or a CSV file into trend, seasons and remainder.
 - `detect` gives each row of a CSV file an anomaly score.
@@ -39,9 +39,9 @@ HOURS_OPTION = click.option(
     "--hours", type=click.FloatRange(0.02, 720), default=1.0, show_default=True, help="How far to look back."
 )
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
-"""Labels for components of the health score that have no data, where the name alone would not explain why."""
+"""Labels that explain why a component of the health score has no data. Other components are shown by name alone."""
 _FIRST_ANALYSIS_SECONDS = 130.0
-"""The recording time after which at least one full minute has been analyzed."""
+"""How long a peer must record metrics before it has analyzed at least one full minute of them."""
 _MAX_INSIGHT_ROWS = 50
 _DEFAULT_TREND_SECONDS = 3600.0
 _MAX_FORECAST_ROWS = 24
@@ -55,7 +55,9 @@ METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
 @HOURS_OPTION
 @client_options
 def anomalies(hours: float, peers: str, output: str) -> None:
-    """Show the anomalies at a peer, most severe first. Those that no injected fault explains are listed at the top.
+    """Show the anomalies at a peer. Those that no injected fault explains come first, followed by the rest.
+
+    Each of the two groups is sorted by decreasing severity.
 
     \b
     Example:
@@ -66,6 +68,7 @@ def anomalies(hours: float, peers: str, output: str) -> None:
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
         until = format_utc(anomaly.closed_at) if anomaly.closed_at else "open"
+        # `explained_by` holds the IDs of the active faults. Each ID begins with its task's ID and a slash.
         task_ids = (run_id.partition("/")[0] for run_id in anomaly.explained_by)
         causes = escape(", ".join(dict.fromkeys(task_ids)))
         node = escape(anomaly.node)
@@ -85,7 +88,10 @@ def anomalies(hours: float, peers: str, output: str) -> None:
 
 
 def _no_anomalies_message(response: Anomalies, hours: float) -> str:
-    """Return the message for an empty list of anomalies. The message says so if less than `hours` was recorded."""
+    """Return the message for an empty list of anomalies.
+
+    If the peer has recorded for less than `hours`, the message gives the length of the recording.
+    """
     if response.recorded_since is not None:
         seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
         if seconds < _FIRST_ANALYSIS_SECONDS:
@@ -138,6 +144,7 @@ def health(peers: str, output: str) -> None:
             points = f"{factor.points:.0f}"
             weight = f"{100 * factor.weight:.0f} %"
             rows.add_row(factor.component, f"{factor.value:.4g}", points, weight, f"{factor.impact:+.2f}")
+        # `unknown` names the components that could not be measured.
         without_data = ", ".join(_MISSING_DATA_LABELS.get(name, name) for name in health_score.unknown)
         rows.title = f"{escape(health_score.target)}: {format_health(health_score)}"
         if without_data:
@@ -146,16 +153,16 @@ def health(peers: str, output: str) -> None:
 
 
 def format_health(health_score: HealthScore) -> str:
-    """Format a health score. If no request is being answered, add how long that has lasted."""
+    """Format a health score. If requests arrive but get no response, add how long they have been waiting."""
     if health_score.score is None:
         return "unknown, because no request came through its proxies"
-    measured = {factor.component: factor.value for factor in health_score.factors}
-    if measured.get("availability") == 0:
-        return f"{health_score.score:.2f} of 100, no responses for {measured['waiting']:.0f} s"
-    # A service that has just recovered still has a low score, so the text names the period. If every request fails, the
-    # score covers the time since the failures began instead.
-    period = "" if measured.get("errors") == 1 else " in the last minute"
-    return f"{health_score.score:.2f} of 100{period}"
+    value_by_component = {factor.component: factor.value for factor in health_score.factors}
+    if value_by_component.get("availability") == 0:
+        return f"{health_score.score:.2f} of 100, no responses for {value_by_component['waiting']:.0f} s"
+    # The text says "in the last minute" to explain why a service that has just recovered still has a low score. The
+    # phrase is omitted if every request fails, because the score then covers the time since the failures began.
+    period_suffix = "" if value_by_component.get("errors") == 1 else " in the last minute"
+    return f"{health_score.score:.2f} of 100{period_suffix}"
 
 
 @click.command("impact")
@@ -181,7 +188,7 @@ def impact(task: str, peers: str, output: str) -> None:
 def format_lasting_effect(metric_impact: Impact) -> str:
     """Format the effect that remained after a task, with its confidence interval.
 
-    The interval usually contains 0, so the number alone would suggest an effect that is not there.
+    The interval usually contains 0. Without the interval, the estimate would suggest an effect that may not exist.
     """
     if metric_impact.lasting is None:
         return ""
@@ -199,7 +206,7 @@ def _show_table_or_message(output: str, response: AnalyticsResponse, rows: Table
 
 
 def _affected_metrics(anomaly: Anomaly) -> str:
-    """Return the anomaly's metric, or the chain of all affected metrics if there are more than two."""
+    """Return the anomaly's metric. If it affects more than two metrics, return all of them, joined by arrows."""
     return escape(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)
 
 
@@ -228,6 +235,7 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
     for point in prediction.expected[stride - 1 :: stride]:
         interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
         interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
+        # `point.naive` is a baseline for comparison: the value one season earlier, or else the last value.
         rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
     failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
     notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.models}")]
@@ -269,6 +277,7 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
         interval,
         f"{estimate.p_value:.2g}",
         str(estimate.readings),
+        # `independent` is the effective sample size.
         f"{estimate.independent:.0f}",
     )
     changes = [
@@ -353,6 +362,7 @@ def _decompose_file(
 
 
 def _show_decomposition(output: str, data: object, result: Decomposition) -> None:
+    """Print the decomposition `result` as a table with a summary, or print `data` if the output is JSON or YAML."""
     columns = _column_names(result)
     rows = table("time", *columns, right=columns)
     steps = list(_decomposition_steps(result))
@@ -457,7 +467,8 @@ def write_scores(rows: Iterator[Reading], target: TextIO) -> None:
     alarm_count = 0
     row_count = 0
     for row in rows:
-        if not row_count:  # The header is delayed so that an input without valid rows produces no output.
+        # Write the header with the first row, so that an input without valid rows produces no output.
+        if not row_count:
             target.write(f"{HEADER},anomaly_score\n")
         row_count += 1
         anomaly_score = detector.update(row.time, row.value)

@@ -47,6 +47,7 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
     trail = call_peer(peers, lambda client: client.audit(limit=limit, after=after))
     rows = table("index", "when", "who", "from", "command", "outcome", right=["index"], no_wrap=["when"])
     for line in trail.lines:
+        # A line without a caller (`by`) or an outcome is not a command. It may mark a gap: a range of missing records.
         if line.by is None or line.outcome is None:
             if line.gap is not None:
                 rows.add_row(str(line.gap.first), "", "", "", f"records are missing up to {line.gap.last}", "")

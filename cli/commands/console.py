@@ -64,13 +64,13 @@ def _open_in_browser(link: str) -> Iterator[None]:
     """Open `link` in the desktop's browser, if there is one.
 
     The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
-    a temporary file that redirects to the link. Only this user can read the file, and it is deleted when the block
-    ends.
+    a temporary file that redirects to the link. Only the current user can read the file, which is deleted when the
+    `with` block ends.
     """
     from raftchaos.subprocesses.spawn import start
 
     if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
-        yield  # A text-mode browser would take over this terminal.
+        yield  # Open nothing without a desktop, because a text-mode browser would take over this terminal.
         return
     with contextlib.ExitStack() as stack, open(os.devnull, "w") as devnull:
         try:  # The file is in the home folder because sandboxed browsers have a private /tmp.

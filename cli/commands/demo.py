@@ -50,7 +50,8 @@ if TYPE_CHECKING:
 def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
     """Run a demonstration with three peers and a small shop.
 
-    The shop fails an experiment. A fixed release then passes it, although the cluster's leader is killed meanwhile.
+    The shop fails an experiment. A corrected release of the shop then passes the same experiment, even though the
+    cluster's leader is killed while the experiment runs.
 
     Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that both verdicts
     are as expected, the experiment survived the loss of the leader, and no fault was left behind.
@@ -102,9 +103,9 @@ def _serve_shop(port: int, listen: str, fixed: bool) -> None:
 
 
 def _check_address_is_free(listen: str) -> None:
-    """Raise `UsageError` unless the shop's peer can listen at this address.
+    """Raise `UsageError` unless `listen` is a free loopback address for the shop's peer.
 
-    The shop's proxies must never be added to another peer that already listens there.
+    If another peer already listened there, the shop's proxies would be added to that peer by mistake.
     """
     import socket
 
@@ -121,7 +122,7 @@ def _check_address_is_free(listen: str) -> None:
 
 
 def run_demo() -> DemoOutcome:
-    """Run the demonstration with its progress on stderr. Its processes are always stopped afterward."""
+    """Run the demonstration, print its progress on stderr, and always stop its child processes afterward."""
     import asyncio
 
     from raftchaos.demo.demonstration import Demonstration
@@ -146,6 +147,7 @@ def run_demo() -> DemoOutcome:
         except asyncio.CancelledError:
             raise KeyboardInterrupt from None
         finally:
+            # The marker identifies the processes that the demonstration has started.
             if demonstration.process_marker:
                 kill_marked(demonstration.process_marker)
 
@@ -153,7 +155,7 @@ def run_demo() -> DemoOutcome:
 def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
     """Return the lines and tables that summarize the demonstration."""
     failover = outcome.failover
-    service = outcome.task.service
+    service_summary = outcome.task.service
     failover_lines = [
         f"The leader, {escape(failover.killed)}, was killed: {failover.without_leader_seconds * 1000:.0f} ms later "
         f"{escape(failover.leader)} took over, and {escape(failover.killed)} "
@@ -163,13 +165,16 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
         failover_lines.append(
             f"Its fault was reverted within {failover.fault_off_seconds * 1000:.0f} ms, by its surviving processes."
         )
-    cleanup = "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
+    # An exit code above 1 means that a fault may not have been reverted.
+    cleanup_message = (
+        "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
+    )
     return [
         _format_verdict("The shop that needs payments", outcome.first_task),
         _format_verdict("The shop that charges later, in the same experiment", outcome.task),
-        *latency_part(service.probes if service else ()),
+        *latency_part(service_summary.probes if service_summary else ()),
         *failover_lines,
-        f"{cleanup} {outcome.seconds:.0f} s in all.",
+        f"{cleanup_message} {outcome.seconds:.0f} s in all.",
         *(f"[red]not as expected:[/] {escape(problem)}" for problem in outcome.problems),
     ]
 

@@ -1,6 +1,6 @@
 """`raftchaos doctor`: diagnose what does not work on this machine, and suggest fixes.
 
-The command checks whether a *peer* (a raftchaos server) can run here, and whether the named peers respond.
+The command checks whether a *peer* (a raftchaos server) can run here, and whether the peers given in `--peer` respond.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
-"""The features that fail when a peer cannot be called."""
+"""The text for the column "does not work" when a peer cannot be called. In this text, "it" is the peer."""
 
 
 @click.command("doctor")
@@ -69,7 +69,8 @@ def command(config: Path | None, peers: str, output: str) -> int:
     peer_addresses = [scheme + address for address in addresses]
     peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
     peer_is_running = find_socket(settings.listen) is not None
-    # In a pod, for example, the running peer was given another data directory, so the default one is irrelevant.
+    # Skip the disk check if a peer is running but the default data directory does not exist. Such a peer, for example
+    # in a pod, was started with another data directory.
     uses_other_data_dir = peer_is_running and not data_dir_exists and config is None
     checks = [] if uses_other_data_dir else [disk_check]
     checks += check_machine(settings, running=peer_is_running)
@@ -77,6 +78,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
     rows = table("check", "", "found", "does not work", "how to fix it", no_wrap=["check", ""])
     for check in checks:
         if check.state != "ok":
+            # `check.found` describes what the check observed, and `check.affects` lists the features that do not work.
             rows.add_row(
                 check.name, colorize(check.state), escape(check.found), ", ".join(check.affects), escape(check.fix)
             )

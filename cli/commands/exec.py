@@ -1,4 +1,8 @@
-"""`raftchaos exec`: run a program whose calls to external services go through the peer's proxies."""
+"""`raftchaos exec`: run a program whose calls to external services go through raftchaos proxies.
+
+The proxies belong to the *peer* (raftchaos server) on this machine. A proxy's *upstream* is the service to which it
+forwards connections.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
 
 
 _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
-"""The loopback addresses on which other services also listen."""
+"""The usual loopback addresses. Other services listen on them too, so a proxy cannot have one of them to itself."""
 
 
 @click.command("exec", context_settings={"allow_interspersed_args": False})
@@ -48,10 +52,12 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
     """
     from raftchaos.subprocesses.host_override import exec_with_overrides
 
-    # The program will trust what the peer returns, so a stored login for another cluster must not be used.
+    # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
+    # fall back to a stored login, which may be for another cluster.
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
-    # Proxies created through the toxiproxy API are excluded. Any local user may call that API, and could use it to
-    # redirect a host to their own listener.
+    # Exclude the proxies that were created through the toxiproxy-compatible API (`of_toxiproxy`). That API has no
+    # authentication, so any local user could use it to redirect a host to their own listener. `own_certificate` is the
+    # certificate that the peer issued for `--certificate auto`, or empty.
     usable_proxies = [
         proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _can_relay_whole_host(proxy))
     ]
@@ -60,20 +66,24 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
             "the peer has no proxy that can transparently replace a service",
             hint="`raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto`",
         )
-    hosts: dict[str, str] = {}
+    overrides: dict[str, str] = {}  # Maps the host name of each upstream to the address of its proxy.
     for proxy in usable_proxies:
         host = parse_service(proxy.upstream)[0].lower()
         listen_host = parse_address(proxy.listen)[0]
-        if hosts.setdefault(host, listen_host) != listen_host:
+        if overrides.setdefault(host, listen_host) != listen_host:
             raise UsageError(
-                f"the proxies for {host} must share one address, but listen at {hosts[host]} and at {listen_host}",
-                hint=f"remove the proxy {proxy.name}, and add it again at {hosts[host]} with its own port",
+                f"the proxies for {host} must share one address, but listen at {overrides[host]} and at {listen_host}",
+                hint=f"remove the proxy {proxy.name}, and add it again at {overrides[host]} with its own port",
             )
-    exec_with_overrides(program, hosts, [proxy.own_certificate for proxy in usable_proxies], ca_files)
+    exec_with_overrides(program, overrides, [proxy.own_certificate for proxy in usable_proxies], ca_files)
 
 
 def _can_relay_whole_host(proxy: ProxyView) -> bool:
-    """Return whether all traffic for the upstream's host can go to this proxy, which does not terminate TLS."""
+    """Return whether the upstream's host name can be pointed at this proxy, even if the proxy does not terminate TLS.
+
+    The proxy needs a loopback address of its own and the same port as its upstream. The upstream must be given as the
+    name of a remote host, without `https://`.
+    """
     listen_host, listen_port = parse_address(proxy.listen)
     upstream_host, upstream_port, is_https = parse_service(proxy.upstream)
     has_own_address = is_loopback(listen_host) and listen_host not in _SHARED_LOOPBACK_HOSTS

@@ -90,7 +90,9 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
     for node, fault in active_faults:
         cells = map(escape, (node, fault.run, fault.fault, fault.target, fault.origin))
+        # The number of requests, processes or resources that the fault has affected.
         affected_count = fault.effect.get(TOUCHED_COUNTER, "-")
+        # `fault.mark` is the state of the fault. It is empty if the fault is active and the undo journal agrees.
         mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.mark, fault.mark)
         rows.add_row(*cells, "yes" if fault.journal else "no", escape(mark), str(affected_count))
     error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
@@ -179,8 +181,8 @@ def inject(
     if wait:
         show(output, view, *task_parts(view))
         return task_exit_code(view)
-    task = view.id
-    show(output, view, f"submitted {task}", f"`raftchaos fault revert {task}` reverts it early")
+    task_id = view.id
+    show(output, view, f"submitted {task_id}", f"`raftchaos fault revert {task_id}` reverts it early")
     return 0
 
 
@@ -198,8 +200,9 @@ def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str,
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 
     With --all, revert every fault that a peer on this machine left behind. This needs no cluster and no running peer,
-    because it follows the undo journal in the data directory. The peer's watchdog process and the next start of the
-    peer do the same. It is safe to repeat. If the peer is running, its runs end as interrupted.
+    because it follows the undo journal in the data directory. The peer's watchdog process reverts faults in the same
+    way, as does the peer when it next starts. The command is safe to repeat. If the peer is running, its runs end as
+    interrupted.
 
     \b
     Examples:
@@ -260,9 +263,10 @@ async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
 
 
 async def _with_short_error_paths(request: Awaitable[T]) -> T:
-    """Await a request whose document was built from options, and shorten the paths in its validation errors.
+    """Await `request`, and shorten the field paths in its validation errors to parameter names.
 
-    The user never saw the document, so a path is reduced to the parameter's name.
+    The request sends an experiment document that was built from command-line options. The user never saw that document,
+    so a full path into it would not help.
     """
     try:
         return await request
@@ -283,12 +287,13 @@ async def _fetch_active_faults(
 
     An empty `requested_nodes` selects all nodes.
     """
-    nodes = {node.name for node in await client.nodes()}
-    missing = [name for name in requested_nodes if name not in nodes]
-    if missing:
-        raise NotFound(f"there is no node {missing[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
-    names = list(requested_nodes) or sorted(nodes)
-    # The peer forwards the requests, because the caller may have no route or token for other nodes, as in a pod.
+    known_nodes = {node.name for node in await client.nodes()}
+    unknown_nodes = [name for name in requested_nodes if name not in known_nodes]
+    if unknown_nodes:
+        raise NotFound(f"there is no node {unknown_nodes[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
+    names = list(requested_nodes) or sorted(known_nodes)
+    # The contacted peer forwards each request to its node, because this command may have no route or token for the
+    # other nodes, for example when it runs in a pod.
     responses = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
     active_faults: list[tuple[str, ObservedFault]] = []
     errors_by_node: dict[str, str] = {}

@@ -1,7 +1,7 @@
 """`raftchaos halt`: the emergency stop, which reverts every fault at once.
 
-A halt is sent directly to all reachable *peers* (the servers of the cluster). It is also written to their replicated
-Raft log, which requires a quorum.
+A halt is sent directly to all reachable *peers* (the servers of the cluster). If the cluster has a quorum, the halt is
+also written to the replicated Raft log.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ def command(reason: str, peers: str, output: str) -> None:
     try:
         response = call_peer(peers, lambda client: client.halt(reason))
     except Unreachable as error:
-        purpose = f"{error.hint}; to revert the faults of a machine without its peer"
-        error.hint = RunCommand(purpose, "raftchaos fault revert --all")
+        hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
+        error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
         raise
+    # `told` lists the peers to which the halt was sent directly.
     notified_peers = ", ".join(response.told)
     log_status = (
         "the halt is in the log, so every peer obeys it"

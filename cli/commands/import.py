@@ -30,8 +30,8 @@ _EXIT_INCOMPLETE: Final = 4
 def command(files: tuple[Path, ...], output: str) -> None:
     """Convert the experiments of other tools to raftchaos documents, and print them.
 
-    FILES are resources of Chaos Mesh, orchestrations of mockforge.io, or configurations of toxiproxy. What cannot be
-    carried over is listed on standard error, with its line and the nearest equivalent; the exit code is then 4.
+    FILES are Chaos Mesh resources, mockforge.io orchestrations, or toxiproxy configurations. Anything that cannot be
+    converted is listed on standard error, with its line and the nearest equivalent; the exit code is then 4.
 
     \b
     Example:
@@ -42,12 +42,14 @@ def command(files: tuple[Path, ...], output: str) -> None:
 
     errors: list[InvalidDocument] = []
     documents: list[dict[str, Any]] = []
+    # A remark describes a field of the input that could not be converted ("lost"), was converted only approximately, or
+    # was ignored because it does not affect the experiment.
     lost_remarks: list[Remark] = []
     approximated_remarks: list[Remark] = []
     ignored_remarks: list[Remark] = []
-    for name, text in read_texts(files):
+    for file_name, content in read_texts(files):
         try:
-            conversion = import_text(text.decode("utf-8-sig", errors="replace"), name)
+            conversion = import_text(content.decode("utf-8-sig", errors="replace"), file_name)
         except InvalidDocument as error:
             errors.append(error)
             continue

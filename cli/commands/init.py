@@ -104,33 +104,36 @@ def command(
             f"there is no terminal to ask for {missing_options}",
             hint=RunCommand("for an example with options", "raftchaos init --help"),
         )
-    config = folder / "peer.yaml"
-    _check_overwrite([config], force)  # Fail before the user has answered any questions.
+    config_file = folder / "peer.yaml"
+    _check_overwrite([config_file], force)  # Fail before the user has answered any questions.
     criteria = None if below_ms is None else HealthCriteria(parse_status(status or "2xx"), round(below_ms))
     named_dependencies = [parse_dependency(text) for text in depends_on]
     if service:
-        target, first_response = asyncio.run(observe_service(parse_service_location(service)))
+        service_location, first_response = asyncio.run(observe_service(parse_service_location(service)))
     else:
-        target, first_response = prompt_service()
-    named_dependencies = named_dependencies or prompt_dependencies(target)
-    criteria = criteria or prompt_health_criteria(target, first_response, status)
+        service_location, first_response = prompt_service()
+    named_dependencies = named_dependencies or prompt_dependencies(service_location)
+    criteria = criteria or prompt_health_criteria(service_location, first_response, status)
 
     cluster_kinds = asyncio.run(detect_clusters(address for _, address in named_dependencies))
-    unsupported_reason = onboarding_explore.unsupported_reason(target, [address for _, address in named_dependencies])
+    unsupported_reason = onboarding_explore.unsupported_reason(
+        service_location, [address for _, address in named_dependencies]
+    )
     if weak_spots and unsupported_reason:
         raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
-    peer = plan_peer(target, named_dependencies, config, set(cluster_kinds), entry=weak_spots)
-    documents = generate_experiments(target, criteria, peer.name, peer.proxies)
+    peer = plan_peer(service_location, named_dependencies, config_file, set(cluster_kinds), entry=weak_spots)
+    documents = generate_experiments(service_location, criteria, peer.name, peer.proxies)
     if peer.entry:
         documents[onboarding_explore.EXPLORATION_NAME] = onboarding_explore.generate_exploration(
-            target, criteria, peer.name, peer.entry, peer.proxies
+            service_location, criteria, peer.name, peer.entry, peer.proxies
         )
-    files = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
-    texts = {file: _experiment_text(file, document) for file, document in files.items()}
+    documents_by_file = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
+    texts = {file: _experiment_text(file, document) for file, document in documents_by_file.items()}
     problems = _validate_and_probe(texts, peer.proxies)
+    # `proxy.cluster` is the port range for the proxies of a clustered dependency's servers, or empty.
     problems += [
         f"{proxy.upstream} is {cluster_kinds[proxy.upstream]}, which announces the addresses of its servers: they get "
-        f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config}"
+        f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config_file}"
         for proxy in peer.proxies
         if proxy.cluster and proxy.upstream in cluster_kinds
     ]
@@ -140,19 +143,29 @@ def command(
             "allow only your service"
         )
     _check_overwrite(texts, force)
-    _write_files({config: _PEER_HEADER.format(file=shlex.quote(str(config))) + as_yaml([peer.settings]), **texts})
-    peer_settings({}, read_config(config))  # This raises an error if the written settings are invalid.
+    _write_files(
+        {config_file: _PEER_HEADER.format(file=shlex.quote(str(config_file))) + as_yaml([peer.settings]), **texts}
+    )
+    peer_settings({}, read_config(config_file))  # This raises an error if the written settings are invalid.
     for problem in problems:
         click.echo(f"note: {problem}", err=True)
     search_command = ""
     if not (weak_spots or unsupported_reason):
-        arguments = ["raftchaos", "init", str(folder), "--service", str(target), "--below-ms", str(criteria.below_ms)]
+        arguments = [
+            "raftchaos",
+            "init",
+            str(folder),
+            "--service",
+            str(service_location),
+            "--below-ms",
+            str(criteria.below_ms),
+        ]
         for name, address in named_dependencies:
             arguments += ["--depends-on", f"{name}={address}"]
         if criteria.status != "2xx":
             arguments += ["--status", str(criteria.status)]
         search_command = shlex.join([*arguments, "--force", "--weak-spots"])
-    _show_next_steps(output, config, list(texts), peer, search_command)
+    _show_next_steps(output, config_file, list(texts), peer, search_command)
 
 
 def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
@@ -167,7 +180,9 @@ def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
 
 
 def _validate_and_probe(texts: Mapping[Path, str], proxies: Iterable[PlannedProxy]) -> list[str]:
-    """Validate the experiments, run their probe once, and return the problems of the service and its dependencies.
+    """Validate the experiments, and return any problems found with the service and its dependencies.
+
+    The experiments share one *probe* (a health check of the service), which is run once.
 
     Raises:
         InvalidDocument: `raftchaos validate` would reject an experiment.
@@ -202,8 +217,8 @@ def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: Pla
     """
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
-    manual_reason = manual_start_reason(settings, peer.settings)
-    if manual_reason:
+    reason_for_manual_start = manual_start_reason(settings, peer.settings)
+    if reason_for_manual_start:
         first_step = "Start the proxies, in a terminal of its own"
     else:
         first_step = "Start the proxies; this breaks nothing yet"
@@ -212,7 +227,7 @@ def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: Pla
             f"Restart the peer, which runs with the old settings: kill {find_peer_pid(settings.listen) or 'PID'}, then"
         )
     start_command = (
-        f"raftchaos peer --config {shlex.quote(str(config))}" if manual_reason else f"{run_command} --dry-run"
+        f"raftchaos peer --config {shlex.quote(str(config))}" if reason_for_manual_start else f"{run_command} --dry-run"
     )
     commands = [start_command, f"{run_command} --wait"]
     lines = [
@@ -227,9 +242,9 @@ def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: Pla
         f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
     ]
     if peer.entry:
-        search = f"raftchaos run {shlex.quote(str(files[-1]))}"
+        exploration_run_command = f"raftchaos run {shlex.quote(str(files[-1]))}"
         lines += ["4. See what a search for weak spots would cover, then start it:"]
-        lines += [f"     {search} --dry-run", f"     {search} --wait"]
+        lines += [f"     {exploration_run_command} --dry-run", f"     {exploration_run_command} --wait"]
     elif search_command:
         lines += [
             "",

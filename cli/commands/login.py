@@ -73,6 +73,7 @@ def command(
         if not ca_pem:
             from raftchaos.client.endpoints import fetch_authority
 
+            # The token includes the fingerprint of the cluster's CA, which authenticates the fetched certificate.
             pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())
         async with Client(peer_addresses, credentials=credentials) as client:
@@ -85,7 +86,7 @@ def command(
 
 
 def _read_token(file: Path | None) -> str:
-    """Read the token from `file`, the environment, a prompt or standard input, in that order."""
+    """Return the token from the first available source: `file`, the environment, a prompt, or standard input."""
     if file is not None:
         return read_text(file).strip()
     token = os.environ.get(TOKEN_VARIABLE)

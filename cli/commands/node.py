@@ -1,9 +1,10 @@
 """`raftchaos node`: inspect and manage the nodes in the cluster's registry.
 
-A *node* is the registry's record of a running `raftchaos peer`. It is either a *voter*, which takes part in Raft
-elections, or an *observer*, which only receives the log. A *run* is one step of an experiment on one node.
+A *peer* is a running raftchaos server, and a *node* is the registry's record of a peer. A node is either a *voter*,
+which takes part in Raft elections, or an *observer*, which only receives the Raft log. A *run* is one step of an
+experiment on one node.
 
-`force-new-cluster` recovers from the loss of a majority by creating a new cluster from one surviving node.
+If a majority of the voters is lost, `force-new-cluster` creates a new cluster from one surviving node.
 """
 
 from __future__ import annotations
@@ -60,22 +61,22 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     candidate = inspect_directory(folder)
     if not confirmed:
         _confirm_data_loss(candidate)
-    cluster = force_new_cluster(folder)
-    state = candidate.log_summary
+    cluster_id = force_new_cluster(folder)
+    summary = candidate.log_summary
     data: dict[str, Any] = {
         "name": candidate.name,
         "dataDir": str(folder),
-        "cluster": cluster,
-        "was": {"cluster": state.cluster_id, "members": sorted(state.members)},
-        "commitIndex": state.commit_index,
-        "lastTerm": state.last_term,
-        "lastIndex": state.last_index,
+        "cluster": cluster_id,
+        "was": {"cluster": summary.cluster_id, "members": sorted(summary.members)},
+        "commitIndex": summary.commit_index,
+        "lastTerm": summary.last_term,
+        "lastIndex": summary.last_index,
     }
     show(
         output,
         data,
-        f"{escape(candidate.name)} is the only voter of the new cluster {cluster}, which begins with entry "
-        f"{state.last_index + 1}",
+        f"{escape(candidate.name)} is the only voter of the new cluster {cluster_id}, which begins with entry "
+        f"{summary.last_index + 1}",
         f"start it: raftchaos peer --name {escape(candidate.name)} --data-dir {escape(folder)}",
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
@@ -83,13 +84,13 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
 
 def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
     """Explain what may be lost, and raise `Refused` unless the user confirms twice."""
-    state = candidate.log_summary
+    summary = candidate.log_summary
     name = candidate.name
-    other_members = ", ".join(sorted(set(state.members) - {name})) or "no other members"
-    click.echo(f"{name} is a member of the cluster {state.cluster_id} with {other_members}.", err=True)
+    other_members = ", ".join(sorted(set(summary.members) - {name})) or "no other members"
+    click.echo(f"{name} is a member of the cluster {summary.cluster_id} with {other_members}.", err=True)
     click.echo(
-        f"Its log ends with entry {state.last_index} of term {state.last_term}; entries up to "
-        f"{state.commit_index} are known to be committed. Later entries are kept, but may not have been committed. "
+        f"Its log ends with entry {summary.last_index} of term {summary.last_term}; entries up to "
+        f"{summary.commit_index} are known to be committed. Later entries are kept, but may not have been committed. "
         "Committed entries that are missing from this log are lost for good, even if they were confirmed.",
         err=True,
     )
@@ -170,12 +171,12 @@ def drain(name: str, undo: bool, wait: bool, peers: str, output: str) -> None:
 
     node = call_peer(peers, request)
     if undo:
-        allowance = "runs again"
+        message_ending = "runs again"
     elif wait:
-        allowance = "no new runs, and has no active runs"
+        message_ending = "no new runs, and has no active runs"
     else:
-        allowance = "no new runs"
-    show(output, node, f"{escape(name)} accepts {allowance}")
+        message_ending = "no new runs"
+    show(output, node, f"{escape(name)} accepts {message_ending}")
 
 
 @command.command("promote")

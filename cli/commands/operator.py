@@ -1,4 +1,4 @@
-"""`raftchaos operator`: the Kubernetes operator, which runs experiments that are custom resources."""
+"""`raftchaos operator`: the Kubernetes operator, which runs experiments defined as custom resources."""
 
 from __future__ import annotations
 

@@ -108,8 +108,8 @@ def command(config: Path | None, for_run: bool, **flags: object) -> int:
     directory, and ignores --join and --observer. An observer runs steps and serves the API like any other peer;
     `raftchaos node promote` makes it a voter.
 
-    Connections are encrypted and peers have certificates, which a joining peer gets with a token. The user who runs a
-    peer needs no token on its machine.
+    Connections are encrypted, and each peer has a certificate. A joining peer presents a token to obtain its
+    certificate. The OS user who runs a peer needs no token to call that peer from the same machine.
 
     \b
     Example, three peers on one machine:
@@ -122,4 +122,5 @@ def command(config: Path | None, for_run: bool, **flags: object) -> int:
 
     from raftchaos.peer import run_peer
 
+    # With `eager`, the peer starts its child processes right away instead of on demand.
     return run_peer(settings, eager=for_run)

@@ -41,7 +41,10 @@ def list_(peers: str, output: str) -> None:
             ]
         else:
             counters = ["-"] * len(counter_columns)
+        # A spare proxy belongs to a `--cluster` port range and has not been assigned a server yet.
         rows.add_row(*map(escape, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
+    # `distrusted` counts the TLS handshakes in which a client rejected the proxy's certificate. `unread` counts the
+    # connections that were relayed without decryption as a result.
     certificate_warnings = [
         f"clients refused the certificate of {escape(proxy.name)} {count} {'times' if count > 1 else 'time'}; "
         f"connections passed through encrypted: {proxy.stats.unread}"
@@ -94,8 +97,8 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
     The proxy connects to UPSTREAM without TLS, unless UPSTREAM begins with https://. In that case the proxy verifies
     the certificate of UPSTREAM, and clients can speak plain HTTP to the proxy.
 
-    With --cluster, each server gets its own proxy (NAME-1, NAME-2 and so on), whose address is announced to clients. A
-    fault on NAME affects all servers; a fault on NAME-2 affects only one.
+    With --cluster, each server that UPSTREAM announces gets its own proxy (NAME-1, NAME-2 and so on), and clients are
+    given the addresses of these proxies. A fault on NAME affects all servers; a fault on NAME-2 affects only one.
 
     \b
     Examples:
@@ -111,6 +114,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
         parse_port_range(cluster, what="--cluster")
     proxy = call_peer(peers, lambda client: client.add_proxy(name, listen, upstream, cluster=cluster, **tls_options))
     message = f"{escape(proxy.node)} relays {escape(proxy.listen)} to {escape(proxy.upstream)} as {escape(name)}"
+    # `own_certificate` is set if the peer generated the certificate, as `--certificate auto` requests.
     if proxy.own_certificate:
         message += ", for programs that `raftchaos exec -- COMMAND` starts"
     if cluster:
@@ -138,7 +142,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
 def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None:
     """Let faults read and change this pod's HTTPS calls to HOST. Run this as an init container.
 
-    Creates a certificate for each host, which only this pod trusts. These certificates and the public CAs are written
+    Creates a certificate for each host. Only this pod trusts these certificates. They are written, with the public CAs,
     to the folder `trusted` of the volume, for the application to use. Needs no privileges and no peer.
 
     \b

@@ -62,6 +62,7 @@ def command(
     if weak_spot_number is not None:
         if report_format or files:
             raise UsageError("--experiment cannot be used with --format or --output", hint="save it with `> FILE.yaml`")
+        # `so_far=True` also accepts a task that is still running.
         _print_regression_experiment(
             call_peer(peers, lambda client: with_task_id(client, task, partial(client.report, so_far=True))),
             weak_spot_number,
@@ -82,5 +83,6 @@ def _print_regression_experiment(report: TaskReport, weak_spot_number: int) -> N
 
     experiment = regression_experiment(report, weak_spot_number)
     emit("".join(f"# {line}\n" for line in experiment.remarks) + as_yaml([experiment.document]))
+    # Reports omit secrets, so the experiment may contain placeholders for them. Its last remark then says so.
     if experiment.needs_secrets:
         print_note(f"note: {experiment.remarks[-1]}")

@@ -51,11 +51,11 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     check_name(peer_name, "--name")
     backup = read_backup(file)
     address = advertised_address(raft_listen, advertise)
-    cluster, restoration = restore(
+    cluster_id, restoration = restore(
         backup, absolute_path(data_dir), name=peer_name, address=address, clock=SystemClock()
     )
     data = {
-        "cluster": cluster,
+        "cluster": cluster_id,
         "name": peer_name,
         "dataDir": str(data_dir),
         "index": restoration.index,
@@ -66,7 +66,7 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     show(
         output,
         data,
-        f"created the cluster {cluster} with the state of {escape(backup.peer)} at index {backup.index}",
+        f"created the cluster {cluster_id} with the state of {escape(backup.peer)} at index {backup.index}",
         f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
         f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
     )

@@ -20,5 +20,5 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> None:
       raftchaos resume
     """
     response = call_peer(peers, lambda client: client.resume(list(halts) or None))
-    lifted = response.lifted
-    show(output, response, f"lifted: {escape(', '.join(lifted))}" if lifted else "nothing was halted")
+    lifted_halt_ids = response.lifted
+    show(output, response, f"lifted: {escape(', '.join(lifted_halt_ids))}" if lifted_halt_ids else "nothing was halted")

@@ -28,7 +28,10 @@ if TYPE_CHECKING:
     from raftchaos.model.loader import Document
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
-"""Exit codes from best to worst: passed, no verdict, failed, not reverted. With several tasks, the worst wins."""
+"""The exit codes from best to worst: passed (0), no verdict (4), failed (1), and a fault was not reverted (6).
+
+With several tasks, the command returns the worst of their codes.
+"""
 
 
 @click.command("run")
@@ -71,7 +74,7 @@ def command(
     A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict.
 
-    With --wait, the experiments end with this command. Ctrl-C, SIGTERM and --timeout cancel them, and the command
+    With --wait, the experiments end when this command does. Ctrl-C, SIGTERM and --timeout cancel them, and the command
     returns only after all their faults have been reverted.
 
     \b
@@ -88,11 +91,11 @@ def command(
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     check_reports(reports, len(experiments) - len(scheduled_experiments))
-    no_start_reason = (
+    reason_not_to_start_peer = (
         f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer" if scheduled_experiments else ""
     )
     _print_exploration_costs(documents)
-    peers = ensure_peer(peers, files, no_start_reason=no_start_reason)
+    peers = ensure_peer(peers, files, no_start_reason=reason_not_to_start_peer)
     from raftchaos.cli.runner import cancel_on_signal
 
     if dry_run:
@@ -125,29 +128,30 @@ def command(
     from raftchaos.cli.hints import collect_corrections
     from raftchaos.cli.views.task import task_exit_code, task_parts
 
-    finished: list[TaskView] = []
+    finished_tasks: list[TaskView] = []
     wait_options = WaitOptions(timeout, keep_running, together, reports)
 
     async def run_all(client: Client) -> list[str]:
+        """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
         return await collect_corrections(
-            client, run_experiments(client, experiments, documents, wait_options, finished), finished
+            client, run_experiments(client, experiments, documents, wait_options, finished_tasks), finished_tasks
         )
 
     try:
-        corrections = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
+        correction_hints = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
     except (RaftchaosError, KeyboardInterrupt, SystemExit):
-        if finished and output == "table":
-            show(output, None, verdicts_table(finished))
+        if finished_tasks and output == "table":
+            show(output, None, verdicts_table(finished_tasks))
         raise
-    parts = task_parts(finished[0]) if len(finished) == 1 else [verdicts_table(finished)]
-    show(output, {"tasks": finished}, *parts)
-    for correction in corrections:
+    parts = task_parts(finished_tasks[0]) if len(finished_tasks) == 1 else [verdicts_table(finished_tasks)]
+    show(output, {"tasks": finished_tasks}, *parts)
+    for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
-    return max((task_exit_code(view) for view in finished), key=EXIT_CODES_BY_SEVERITY.index)
+    return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
 
 
 def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
-    """Show what the experiments would do, and return the exit code that says whether all would be accepted."""
+    """Show what the experiments would do. Return the exit code, which is 0 only if all would be accepted."""
     from raftchaos.cli.runner import cancel_on_signal
     from raftchaos.cli.views.dry_run import observe_traffic, preview_parts
 
@@ -158,13 +162,17 @@ def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], pee
     parts = [part for preview in previews for part in preview_parts(preview, observations.get(preview.name))]
     data: dict[str, object] = {"previews": previews}
     if observations:
+        # The key "looks" holds the tasks that observed the traffic without injecting faults.
         data["looks"] = list(observations.values())
     show(output, data, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
     return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
 
 
 def _print_exploration_costs(documents: Sequence[Document]) -> None:
-    """Print a cost warning for each exploration whose faults affect all requests, before anything is submitted."""
+    """Warn about the duration and impact of each exploration whose faults affect all requests.
+
+    Call this before submitting any experiment.
+    """
     if not any(document.data["spec"].get("explore") for document in documents):
         return
     from raftchaos.model.explore.sequential import describe_exploration_cost
@@ -186,10 +194,11 @@ async def _save_schedules(
 async def _submit_without_waiting(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> list[TaskView]:
-    """Submit the experiments without waiting for their end, and warn about proxies that no client uses.
+    """Submit the experiments without waiting for them to end, and warn about proxies that no client uses.
 
-    The warning is delayed briefly, because the experiment's own health checks may soon cause traffic through the proxy.
-    An interruption cancels the tasks, since the user has not seen their IDs yet.
+    The warning is delayed briefly, because an experiment's own health checks may soon send traffic through the proxies.
+    If the command is interrupted during that delay, the tasks are canceled, because the user has not seen their IDs
+    yet.
     """
     from raftchaos.cli.hints import warn_about_unused_proxies
     from raftchaos.cli.runner import owned_tasks
@@ -204,7 +213,7 @@ async def _submit_without_waiting(
 async def _preview(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> tuple[list[PreviewAnswer], list[str]]:
-    """Return a preview of each experiment, and warnings about its proxies that no client uses."""
+    """Return a preview of each experiment, and a warning for each of their proxies that no client uses."""
     from raftchaos.cli.hints import unused_proxy_warnings
 
     previews = [

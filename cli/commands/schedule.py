@@ -1,7 +1,7 @@
 """`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times.
 
-Each time that a schedule is due is a *firing*. A firing either starts a *task* (one execution of the experiment) or is
-skipped for a reason.
+A *firing* occurs whenever a schedule is due. A firing either starts a *task* (one execution of the experiment) or is
+skipped, in which case the reason is recorded.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ _POLICY_DESCRIPTIONS: Final = {
     ConcurrencyPolicy.ALLOW: "also while its last task runs",
     ConcurrencyPolicy.REPLACE: "cancels its last task if that still runs",
 }
+"""For each policy, a phrase that says what a schedule does if it is due while its previous task is still running."""
 
 
 @click.group("schedule", cls=CommandGroup)
@@ -94,7 +95,7 @@ def suspend(name: str, peers: str, output: str) -> None:
 @SCHEDULE_ARGUMENT
 @client_options
 def resume(name: str, peers: str, output: str) -> None:
-    """Resume the schedule NAME. Runs that were missed while it was suspended are skipped.
+    """Resume the schedule NAME. Start times that were missed while it was suspended are skipped.
 
     \b
     Example:
@@ -108,7 +109,7 @@ def resume(name: str, peers: str, output: str) -> None:
 @SCHEDULE_ARGUMENT
 @client_options
 def trigger(name: str, peers: str, output: str) -> None:
-    """Run the experiment of the schedule NAME now, in addition to its scheduled runs.
+    """Run the experiment of the schedule NAME now, in addition to its scheduled times.
 
     \b
     Example:
@@ -137,7 +138,7 @@ def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
     rows = table("was due", "task", "verdict", "reason", no_wrap=["was due", "task"])
     for firing in schedule.firings:
         rows.add_row(format_local(firing.at_ms), escape(firing.task), colorize(firing.outcome), escape(firing.reason))
-    upcoming = [format_local(at_ms) for at_ms in schedule.upcoming_ms[1:]]
+    later_times = [format_local(at_ms) for at_ms in schedule.upcoming_ms[1:]]
     heading = (
         f"{escape(schedule.name)}: {escape(schedule.when)} ({escape(schedule.time_zone)}), "
         f"{_POLICY_DESCRIPTIONS[schedule.policy]}"
@@ -145,8 +146,8 @@ def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
     if schedule.saved_by:
         heading += f", saved by {escape(schedule.saved_by)}"
     next_times = f"next: {_format_next_time(schedule)}"
-    if upcoming:
-        next_times += f", then {', '.join(upcoming)}"
+    if later_times:
+        next_times += f", then {', '.join(later_times)}"
     return [heading, next_times, rows] if schedule.firings else [heading, next_times]
 
 

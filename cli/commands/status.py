@@ -68,15 +68,19 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
     quorum_warning = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
     rows.add_row("quorum", voters_text + quorum_warning)
+    # `recovering` lists the voters that were restored from a backup. They do not count until they have caught up.
     if quorum.recovering:
         rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
     if status.observers:
         rows.add_row("observers", str(len(status.observers)))
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
-    notices = status.notices
-    if notices.waiting or notices.dropped:
-        rows.add_row("notices", f"{notices.waiting} waiting for their receivers, {notices.dropped} lost")
+    notification_counts = status.notices
+    if notification_counts.waiting or notification_counts.dropped:
+        rows.add_row(
+            "notices", f"{notification_counts.waiting} waiting for their receivers, {notification_counts.dropped} lost"
+        )
     rows.add_row("index", f"{status.index}{_staleness_suffix(status)}")
+    # `unsafe` lists the reasons why no experiment should start now.
     start_blockers = "; ".join(status.unsafe)
     rows.add_row("safe to start", f"[red]no[/]: {escape(start_blockers)}" if status.unsafe else "[green]yes[/]")
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
@@ -91,6 +95,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     ]
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
+    # `reasons` explains why the peer is not ready or not healthy.
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
     parts += [
         f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"

@@ -1,6 +1,6 @@
 """`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted.
 
-A task consists of *steps*, each with faults that are active together. A *run* is one step on one node.
+A task consists of *steps*. Each step is a set of faults that are active together. A *run* is one step on one node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import TaskView
 
 TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
-"""A task's ID, a unique prefix of it, or the name of an experiment, which selects its newest task."""
+"""The argument that selects a task: its ID, a unique prefix of its ID, or the name of its experiment.
+
+An experiment's name selects the newest task of that experiment.
+"""
 
 
 @click.group("task", cls=CommandGroup)
@@ -69,6 +72,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """
 
     async def fetch_with_findings(client: Client) -> TaskView:
+        """Fetch the task. If it searched for weak spots, add any findings that its stored summary omits."""
         return await client.with_findings(await with_task_id(client, task, client.task))
 
     view = call_peer(peers, fetch_with_findings)
@@ -102,7 +106,7 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
 
 
 async def _stream_events(client: Client, timeout: float | None, task: str) -> TaskView:
-    """Print the task's events as JSON lines while they arrive, and return the task once it has ended."""
+    """Print the task's events as JSON lines as they arrive, and return the task once it has ended."""
     from contextlib import aclosing
 
     from raftchaos.cli.runner import wait_timeout_error
@@ -196,6 +200,6 @@ def approve(task: str, peers: str, output: str) -> None:
 
 
 def _change_task(peers: str, output: str, task: str, change: Callable[[Client, str], Awaitable[Any]]) -> None:
-    """Call `change` with the task's full ID, and show the task that it returns."""
+    """Call `change` with the task's full ID, and show the task that `change` returns."""
     view = call_peer(peers, lambda client: with_task_id(client, task, partial(change, client)))
     show(output, view, *task_parts(view))

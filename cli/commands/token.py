@@ -1,6 +1,7 @@
 """`raftchaos token`: manage the tokens that grant access to a cluster.
 
-A token is either for a *caller* (a user or program that calls the API) or for a new *peer* (server) that joins.
+A token is issued either to a *caller* (a user or program that calls the API) or to a new *peer* (a raftchaos server).
+The peer's token, called a *join token*, lets it join the cluster.
 """
 
 from __future__ import annotations
@@ -87,6 +88,7 @@ def create(
         return
 
     async def request(client: Client) -> tuple[IssuedToken, str]:
+        """Create the token. Return it with the API address at which to join, which is empty for a caller's token."""
         if name is not None:
             return await client.create_token(name, role, lifetime), ""
         issued = await client.create_join_token(seconds=lifetime, single=single)
