@@ -1,6 +1,7 @@
-"""The credentials that `raftchaos login` stores for each cluster, in a file that only the user may read.
+"""The credentials that `raftchaos login` stores for each cluster, in a file that only the user can read.
 
-A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` chooses the credentials for a command.
+A *context* is a `Login` stored under a name, as in kubectl. A *peer* is a raftchaos server. `credentials_for` chooses
+the credentials for a command.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Login(Struct, frozen=True):
     authorities: str
     """The certificate authorities to trust, in PEM format."""
     certificate: str = ""
-    """The path of a file with a client certificate and its key, which replaces the token."""
+    """The path of a file with a client certificate and its key. If set, it is used instead of the token."""
 
     def __repr__(self) -> str:
         return f"Login({self.peers})"
@@ -86,13 +87,14 @@ def require_addresses(peers: str) -> list[str]:
 def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
     """Return the addresses to call and the credentials to use, given the value of `--peer`.
 
-    The first of these that applies is used:
+    The credentials come from the first of these sources that applies:
 
     1. The token in the environment.
-    2. A login that names one of the peers. The login identifies the intended cluster, even if another cluster now uses
-       that address.
-    3. The identity of the local user, if a peer runs on this machine.
-    4. The most recent login with its addresses, if no peers were named and `allow_fallback` is true.
+    2. A login that contains one of the addresses in `--peer`. The login determines which cluster the user means, even
+       if another cluster now uses that address.
+    3. The identity of the local OS user, if a peer runs on this machine. The returned credentials are then None.
+    4. The most recent login, if `--peer` has its default value and `allow_fallback` is true. The addresses of that
+       login are returned instead of the default address.
 
     Raises:
         Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
@@ -108,8 +110,8 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     logins = read_contexts()
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
-        names_own_ca = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.
-        authorities = "" if login is None or names_own_ca else login.authorities
+        has_ca_fingerprint = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.
+        authorities = "" if login is None or has_ca_fingerprint else login.authorities
         return peers, Credentials.of(token, authorities)
     if login is None and may_fall_back and logins and find_socket(peers[0]) is None:
         login = next(iter(logins.values()))

@@ -16,7 +16,7 @@ _EXCERPT_CHARACTERS = 60  # An error message quotes this much of an invalid line
 
 
 class Reading(NamedTuple):
-    """A row of a file, as text and as numbers; `value` is NaN where it is missing."""
+    """A row of a CSV file: its original text, its time in seconds since the epoch, and its value (NaN if empty)."""
 
     text: str
     time: float
@@ -24,7 +24,10 @@ class Reading(NamedTuple):
 
 
 def parse_readings(source: BinaryIO, name: str) -> Iterator[Reading]:
-    """Yield the rows of a CSV file one at a time. Raises `UsageError` with the number of an invalid line."""
+    """Yield the rows of a CSV file one at a time.
+
+    An invalid line raises `UsageError`. The message gives the file's `name` and the line number.
+    """
     for line_number, line in enumerate(iter(lambda: source.readline(_MAX_LINE_BYTES), b""), 1):
         try:
             text = line.decode("utf-8-sig").strip()

@@ -1,4 +1,4 @@
-"""The formatting of errors: one line that states the problem and the command to type next."""
+"""The formatting of errors. An error is shown as one line: the problem, followed by a hint on what to do next."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ def complete_hint(error: RaftchaosError, arguments: Sequence[str], command_path:
 
 def _corrected_command(arguments: Sequence[str], word: str, suggestion: str) -> str:
     position = arguments.index(word)
-    # A suggested command may have two words, as `fault inject` for `inject`. Any other suggestion is one argument.
+    # A suggested command may have two words, such as `fault inject` for `inject`. Other suggestions are one argument.
     replacement = suggestion.split() if position == 0 else [suggestion]
     return shlex.join(["raftchaos", *arguments[:position], *replacement, *arguments[position + 1 :]])
 
 
 def format_error(message: str, hint: Hint) -> str:
-    """Join a message and its hint into one line. A message of several lines gets the hint on a line below them."""
+    """Join a message and its hint into one line. If the message has several lines, the hint gets its own line."""
     if not hint:
         return message
     if "\n" in message:

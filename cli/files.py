@@ -1,6 +1,7 @@
-"""The files that the user names: reading and validating experiments, and writing reports.
+"""Reading and validating experiment files, and writing report files.
 
-All input files are validated before any of them is used.
+All input files are validated before any of them is used. A *document* is one YAML or JSON object in such a file: an
+experiment, or a *scenario* (a named combination of faults). A *peer* is a raftchaos server.
 """
 
 from __future__ import annotations
@@ -53,29 +54,31 @@ def read_documents(
     Args:
         files: The paths to read. `-` is standard input, and a folder stands for the files in it.
         settings: Values for the documents' variables, as `NAME=VALUE`.
-        environment: Whether variables may read the environment. `RAFTCHAOS_*` is excluded, as it holds credentials.
+        environment: Whether the documents' variables may take their values from environment variables. Those named
+            `RAFTCHAOS_*` are always excluded, because they hold credentials.
 
     Raises:
-        UsageError: Files cannot be read (all are named), or a setting matches no variable.
-        InvalidDocument: The documents are invalid. It lists the problems of all files.
+        UsageError: Some files cannot be read, or a setting matches no variable. The message lists all unreadable files.
+        InvalidDocument: The documents are invalid. The error lists the problems of all files.
     """
     from raftchaos.model.loader import load_files
     from raftchaos.model.spec.variables import VariableOverrides
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
-    inputs = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
+    overrides = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
     texts = read_texts(files)
     try:
-        documents = load_files(texts, inputs)
+        documents = load_files(texts, overrides)
     except InvalidDocument:
         _reject_peer_config(texts)
-        # The document may name a fault from an installed package. Loading packages is slow, so it is deferred.
+        # A document may use a fault type from a plugin package. Loading plugins is slow, so they are loaded only after
+        # validation has failed without them.
         from raftchaos.faults.plugins import packages
 
         packages.load()
-        documents = load_files(texts, inputs)
+        documents = load_files(texts, overrides)
     variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
-    for name in inputs.settings.keys() - variable_names:
+    for name in overrides.settings.keys() - variable_names:
         from raftchaos.model.schema.errors import spelling_hint
 
         raise UsageError(
@@ -99,15 +102,15 @@ def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
 
 
 def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
-    """Raise `UsageError` if a file is a peer's configuration, which `init` writes beside the experiments."""
+    """Raise `UsageError` if a file is a peer's configuration, which `raftchaos init` writes beside the experiments."""
     from raftchaos.config import read_config
 
     for file in (Path(name) for name, text in texts if _API_GROUP_MARKER not in text):
         try:
-            settings = file.is_file() and read_config(file)
+            peer_config = file.is_file() and read_config(file)
         except RaftchaosError:
             continue
-        if settings:
+        if peer_config:
             experiments_folder = file.parent / "experiments"
             hint = (
                 RunCommand("run its experiments", f"raftchaos run {shlex.quote(str(experiments_folder))}")
@@ -126,14 +129,14 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
 
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
-    """Return the scenarios and other experiments among `documents` that the steps of `orchestration` refer to."""
+    """Return the scenarios and experiments in `documents` that are used as steps by the experiment `orchestration`."""
     from raftchaos.model.validation.document import referenced_documents
 
     return [dict(document.data) for document in referenced_documents(orchestration, documents)]
 
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
-    """Return the documents that are experiments to run."""
+    """Return the experiments to run, which are those that no other experiment uses as a step."""
     from raftchaos.model.validation.document import top_level_experiments
 
     return top_level_experiments(documents)
@@ -142,10 +145,10 @@ def experiments_of(documents: Sequence[Document]) -> list[Document]:
 def read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     """Return the name and contents of each file.
 
-    `-` is standard input, and a folder stands for the files in it that contain raftchaos documents.
+    `-` is standard input. For a folder, only the files that contain raftchaos documents are returned.
 
     Raises:
-        UsageError: Files cannot be read. The message names all of them.
+        UsageError: Some files cannot be read. The message lists all of them.
     """
     texts: dict[str, bytes] = {}
     errors: list[UsageError] = []
@@ -191,8 +194,9 @@ def _read_path(path: Path) -> tuple[str, bytes]:
 def _missing_file_hint(missing: Path) -> Hint:
     """Return the hint for a path that does not exist.
 
-    If the path exists relative to a nearby folder, the hint suggests changing to that folder. Otherwise it suggests a
-    file with a similar name, from the same folder or from the folder in which `init` writes experiments.
+    If the path exists relative to an ancestor or a subfolder of the current folder, the hint suggests changing to that
+    folder. Otherwise it suggests a file with a similar name, from the folder of the missing path or from the folder in
+    which `raftchaos init` writes experiments.
     """
     import difflib
 
@@ -226,7 +230,7 @@ def open_input(file: Path) -> Iterator[BinaryIO]:
         yield sys.stdin.buffer
         return
     try:
-        # Only errors from opening the file are converted, so the `with` statement comes later.
+        # The file is opened outside the `with` statement, so that errors from the caller's block are not caught here.
         stream = open(file, "rb")  # noqa: SIM115
     except OSError as error:
         raise UsageError(f"cannot read {file}: {error.strerror}", hint="correct the name of the file") from error
@@ -249,7 +253,10 @@ def report_text(reports: Sequence[TaskReport], report_format: str) -> str:
 
 
 def write_reports(reports: Sequence[TaskReport], file: Path, report_format: str | None = None) -> None:
-    """Write reports to a file, by default in the format that its suffix implies. Only JUnit can hold many."""
+    """Write reports to a file. The format defaults to the one that the file's suffix implies.
+
+    Only the JUnit format can hold more than one report.
+    """
     try:
         # Control characters are removed because the file may be shown in a terminal.
         text = sanitize(report_text(reports, report_format or format_for_path(file)))

@@ -1,10 +1,11 @@
-"""Warnings and hints for an experiment that tests nothing, derived from the counters of the proxies.
+"""Warnings and hints for an experiment that has no effect or no conclusive result, based on the proxies' counters.
 
 A fault in a proxy affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies
 when the experiment starts. If the *task* (the submitted experiment) ends without a conclusive verdict, the user gets
-*corrections*. These address the usual causes: a service that bypasses its proxies, and a dependency that is down.
+*corrections*, which are hints on what to fix. They cover the usual causes: a service that bypasses its proxies, and a
+dependency that is down.
 
-A fault has *touched* something once it has affected at least one request, connection or other target.
+A fault's *touched* counter is the number of requests, connections or other units that the fault has affected.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ if TYPE_CHECKING:
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
-"""The time that it takes for every node to learn that a proxy has been used.
+"""How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.
 
-An experiment waits longer than this for its service to be healthy before it injects the first fault.
+The warning still precedes the first fault, because the experiment's initial health check takes longer than this.
 """
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _UpstreamErrors = dict[tuple[str, str], int]
@@ -41,6 +42,7 @@ async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) 
     if not faults:
         return []
     nodes = [node for node in await client.nodes() if node.name in plan.targets]
+    # `node.called` holds the names of the node's proxies that clients have used recently.
     used_proxies = {name for node in nodes for name in node.called}
     unused_names: set[str] = set()
     for fault in faults:
@@ -54,13 +56,14 @@ async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) 
         advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             advice = ": start your service with `raftchaos exec`"
-        if not (proxy and proxy.stats and proxy.stats.active):  # An idle service keeps its connections open.
+        # A proxy with open connections is in use, even if the service is idle and has sent nothing recently.
+        if not (proxy and proxy.stats and proxy.stats.active):
             warnings.append(f"no client has connected to the proxy {name} yet{advice}")
     return warnings
 
 
 async def warn_about_unused_proxies(client: Client, views: Sequence[TaskView]) -> None:
-    """Warn on stderr about proxies that are still unused after the probes have had time to cause traffic."""
+    """Warn on stderr about proxies that are still unused after the health checks have had time to cause traffic."""
     with contextlib.suppress(RaftchaosError):
         deadline = asyncio.get_running_loop().time() + _FIRST_CALL_TIMEOUT_SECONDS
         while warnings := [line for view in views for line in await unused_proxy_warnings(client, view)]:
@@ -72,7 +75,10 @@ async def warn_about_unused_proxies(client: Client, views: Sequence[TaskView]) -
 
 
 async def collect_corrections(client: Client, work: Awaitable[None], finished: Sequence[TaskView]) -> list[str]:
-    """Await `work`, which runs tasks and appends them to `finished`, and return hints for the inconclusive ones."""
+    """Await `work`, and return the corrections for the tasks that were inconclusive.
+
+    `work` must run the tasks and append them to `finished`.
+    """
     initial_errors = asyncio.create_task(_fetch_upstream_errors(client))
     try:
         await work
@@ -94,7 +100,9 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
         errors_before = await initial_errors
         errors_after = await _fetch_upstream_errors(client)
         unreachable_upstreams = [
-            proxy for proxy, count in errors_after.items() if count > errors_before.get(proxy, count)
+            proxy_and_upstream
+            for proxy_and_upstream, count in errors_after.items()
+            if count > errors_before.get(proxy_and_upstream, count)
         ]
         proxy_hints = [
             f"the proxy {name} cannot reach {upstream}: start {name} there" for name, upstream in unreachable_upstreams
@@ -104,7 +112,7 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
 
 
 async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
-    """Return a hint for each proxy whose fault affected nothing and that has no open connections now."""
+    """Return a hint for each proxy that has no open connections now and whose fault affected nothing."""
     ineffective_steps = (
         step
         for step in view.steps
@@ -120,7 +128,10 @@ async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
 
 
 async def _fetch_upstream_errors(client: Client) -> _UpstreamErrors:
-    """Return the upstream errors of each proxy, or an empty dict on failure, since they only serve as hints."""
+    """Return the upstream error counts of each proxy.
+
+    If the request fails, return an empty dict, because the counts are needed only for hints.
+    """
     with contextlib.suppress(RaftchaosError):
         proxies = await client.proxies()
         return {(proxy.name, proxy.upstream): proxy.stats.upstream_errors if proxy.stats else 0 for proxy in proxies}

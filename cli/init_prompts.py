@@ -25,7 +25,8 @@ T = TypeVar("T")
 def prompt_service() -> tuple[Service, ServiceObservation]:
     """Prompt for the address of the service, and return the service with its current response.
 
-    If an HTTP service does not respond properly, the prompt repeats. Entering the same address again accepts it anyway.
+    If an HTTP service does not respond properly, the prompt repeats. If the user then enters the same address again,
+    the address is accepted despite the problem.
     """
     _echo_stderr(
         "1. Address of your service (URL or HOST:PORT). Choose a page that uses all its dependencies, such as /cart."
@@ -46,7 +47,10 @@ def prompt_service() -> tuple[Service, ServiceObservation]:
 
 
 def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
-    """Prompt for the service's dependencies, suggesting its open connections. Returns names and addresses."""
+    """Prompt for the service's dependencies, and return the name and address of each.
+
+    The prompt suggests dependencies based on the open TCP sockets of this machine.
+    """
     open_sockets = list_tcp_sockets()
     port = service.port if service.is_local else 0
     process_info = find_socket_owners(open_sockets, port)
@@ -68,7 +72,7 @@ def prompt_dependencies(service: Service) -> list[tuple[str, str]]:
 
 
 def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple[str, str]]:
-    """Parse a list of addresses and of numbers that refer to `suggestions`."""
+    """Parse the user's list of dependencies. Each item is an address or the 1-based number of a suggestion."""
     words = [word for word in re.split(r"[,\s]+", text) if word]
     if not words:
         raise UsageError("enter at least one address")

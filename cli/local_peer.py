@@ -1,10 +1,11 @@
 """The local peer (a raftchaos server) that `raftchaos run` starts in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
-user's service is connected to its proxies.
+user's service is connected to the peer's proxies.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
-is started only if it serves this machine alone and is not part of a cluster.
+is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
+of a cluster.
 """
 
 from __future__ import annotations
@@ -33,20 +34,26 @@ if TYPE_CHECKING:
     from raftchaos.config import PeerSettings
 
 _SAFE_PEER_SETTINGS: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
-"""The peer settings that grant no additional access, provided that their addresses are on loopback."""
+"""The peer settings that are safe to apply without review, provided that any addresses in them are on loopback."""
 _SAFE_PROXY_SETTINGS: Final = frozenset({"name", "listen", "upstream", "certificate", "key", "ca", "tls", "cluster"})
-"""The proxy settings that grant no additional access, provided that their addresses are on loopback."""
+"""The proxy settings that are safe to apply without review, provided that the proxy listens on loopback.
+
+The setting `cluster` is the port range for proxying a clustered service, such as Kafka.
+"""
 _LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the end of the peer's log.
 _POLL_INTERVAL_SECONDS: Final = 0.02
 
 
 def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "") -> str:
-    """Return the peers that the user named, or else the local peer for `files`, starting it if necessary.
+    """Return the API addresses to call, starting a local peer if necessary.
+
+    If the user passed `--peer` or has credentials for a cluster, return `peers` unchanged. Otherwise return the address
+    of the local peer.
 
     Args:
         peers: The value of `--peer`.
-        files: The experiment files, next to which the peer's configuration is looked up.
-        no_start_reason: The reason why no peer may be started for these files, or empty if one may.
+        files: The experiment files. The peer's configuration file is searched for near the first one.
+        no_start_reason: If not empty, starting a peer is forbidden, and this text gives the reason in the error.
 
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
@@ -65,6 +72,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
     start_command = f"`raftchaos peer{config_option}`"
     with _startup_lock():
         if _is_listening(settings.listen):
+            # A peer locks its data directory. If the configured directory is unlocked, a different peer is listening.
             if config is not None and find_socket(settings.listen) and not is_locked(settings.data_dir / "lock"):
                 raise Conflict(
                     f"the peer at {settings.listen} does not match {config}: it belongs to another project, "
@@ -90,14 +98,15 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
 def _check_proxies(settings: PeerSettings, config: Path) -> None:
     """Raise `Conflict` if the running peer lacks a proxy that the configuration file defines.
 
-    Two projects may share a name, and therefore a data directory, but the faults of one must not reach the services of
-    the other. The peer may have additional proxies that were added after it started.
+    Two projects may configure the same peer name, and then share a data directory. Comparing the proxies keeps the
+    faults of one project from reaching the services of the other. Additional proxies are accepted, because they may
+    have been added after the peer started.
     """
     from raftchaos.cli.connection import call_peer
     from raftchaos.identity.unix_socket import find_peer_pid
 
     running_proxies = call_peer(settings.listen, lambda client: client.proxies())
-    # A configured port of 0 stands for any port, so each running proxy is also listed with that port.
+    # A configured port of 0 matches any port, so each running proxy is listed twice: with its real port and with 0.
     actual_routes = {
         (proxy.name, port, proxy.upstream) for proxy in running_proxies for port in (0, parse_address(proxy.listen)[1])
     }
@@ -121,8 +130,8 @@ def _has_cluster_credentials() -> bool:
 def _find_config(files: Sequence[Path]) -> Path | None:
     """Return the `peer.yaml` that `raftchaos init` wrote, or None if there is none.
 
-    The file is looked up beside the experiments, above them, and in the folder `chaos`. A file that other users could
-    replace is ignored.
+    The search covers the folder of the first experiment, the folders just above it, and `./chaos`. A file that other
+    users could replace is ignored.
     """
     first_path = files[0].absolute()
     folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
@@ -218,11 +227,11 @@ def _start_peer(settings: PeerSettings, config: Path | None) -> None:
             if process.poll() is not None or time.monotonic() > deadline:
                 raise _startup_error(settings.name, log_path)
             time.sleep(_POLL_INTERVAL_SECONDS)
-    # This includes Ctrl-C. The user does not know about the peer yet, so it must not remain.
+    # This includes Ctrl-C. The user has not been told about the peer yet, so it must not be left running.
     except BaseException:
         process.terminate()
         with contextlib.suppress(TimeoutExpired):
-            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find its ports in use.
+            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find the peer's ports in use.
         raise
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     detail = f": {proxy_list}" if proxy_list else ""
@@ -236,7 +245,10 @@ def _start_peer(settings: PeerSettings, config: Path | None) -> None:
 
 
 def _startup_error(name: str, log: Path) -> HostEnvironmentError:
-    """Return the error for a peer that did not start, quoting its error line or else the end of its log."""
+    """Return the error for a peer that did not start.
+
+    If the log ends with an `error:` line, the message quotes that line. Otherwise it quotes the end of the log.
+    """
     log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
     if error_line := re.search(r"^error: (.+)\Z", log_tail, re.MULTILINE):
         reason = error_line[1]

@@ -11,7 +11,8 @@ import os
 import sys
 
 if __name__ == "__main__":
-    # `python -m` bypasses `raftchaos.cli.start`, which speeds up the imports in the same way.
+    # Collect garbage less often, which speeds up the imports. The installed command does this in `raftchaos.cli.start`,
+    # which `python -m` bypasses.
     gc.set_threshold(100_000)
 # The current folder may contain untrusted modules, so it is removed from the import path. Python puts it there under
 # `python -m`, and also if PYTHONPATH has an empty entry.
@@ -105,11 +106,13 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> object:
+        """Invoke the subcommand. After an invalid document or an interrupted `raftchaos run`, suggest a rerun."""
         from raftchaos.cli.views.output import print_note, quoted_command, typed_command
 
         try:
             return super().invoke(ctx)
-        except KeyboardInterrupt:  # While an experiment runs, `run` handles Ctrl-C itself.
+        except KeyboardInterrupt:  # While an experiment is running, `raftchaos run` handles Ctrl-C itself.
+            # `ctx.obj` holds the command-line arguments.
             if ctx.obj and ctx.obj[0] == "run":
                 print_note(f"interrupted; to run it again: {quoted_command()}")
             raise
@@ -159,7 +162,7 @@ def cli() -> None:
 
 
 def run_and_exit() -> NoReturn:
-    """Run `main` and exit without Python's finalization, which takes much of the time of a short command."""
+    """Run `main` and exit. Interpreter finalization is skipped, because it noticeably slows down a short command."""
     code = main()
     for stream in (sys.stdout, sys.stderr):
         # Flushing fails if the stream is closed or has no reader.
@@ -224,7 +227,8 @@ def _run_command(args: list[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         return EXIT_INTERRUPTED
     except OSError as error:
-        if error.errno == errno.ENOSPC and _is_stdout_error(error):  # Click writes its help directly.
+        # Click writes its help text directly to stdout, so a full disk surfaces here as a plain OSError.
+        if error.errno == errno.ENOSPC and _is_stdout_error(error):
             raise OutputFailedError(f"the output could not be written to stdout: {error.strerror}") from error
         if error.filename is None:
             raise
@@ -239,12 +243,12 @@ def _is_stdout_error(error: OSError) -> bool:
     """
     from raftchaos.cli.views.output import SanitizedStream
 
-    innermost = error.__traceback__
-    if innermost is None:
+    innermost_traceback = error.__traceback__
+    if innermost_traceback is None:
         return False
-    while innermost.tb_next is not None:
-        innermost = innermost.tb_next
-    module_name = str(innermost.tb_frame.f_globals.get("__name__"))
+    while innermost_traceback.tb_next is not None:
+        innermost_traceback = innermost_traceback.tb_next
+    module_name = str(innermost_traceback.tb_frame.f_globals.get("__name__"))
     return module_name.startswith(("click.", __name__, SanitizedStream.__module__))
 
 

@@ -43,7 +43,7 @@ class CommandGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List each subcommand with its whole first sentence, which click would truncate."""
+        """List each subcommand with the whole first sentence of its help. By default, click truncates that sentence."""
         with formatter.section("Commands"):
             formatter.write_dl(
                 [(name, self.commands[name].get_short_help_str(1000)) for name in self.list_commands(ctx)]
@@ -51,7 +51,7 @@ class CommandGroup(click.Group):
 
 
 def duration_seconds(text: str) -> float:
-    """Parse a duration such as 90, 90s, 1m30s, 1.5m, 12h or 30d into seconds, as the `type` of an option."""
+    """Parse a duration such as 90, 90s, 1m30s, 1.5m, 12h or 30d into seconds. Use this as a click option's `type`."""
     parts = _DURATION_PART.findall(str(text))
     unparsed = _DURATION_PART.sub("", str(text))
     if unparsed or not parts or any(unit not in _SECONDS_PER_UNIT for _, unit in parts):
@@ -93,18 +93,22 @@ def output_option(function: F) -> F:
 
 
 def peer_option(function: F) -> F:
-    """Add `--peer HOST:PORT[,…]` and `--insecure`, which is equivalent to prefixing the peers with http://."""
+    """Add the options `--peer HOST:PORT[,…]` and `--insecure` to a command.
+
+    `--insecure` is equivalent to prefixing the value of `--peer` with `http://`.
+    """
 
     def apply_insecure(context: click.Context, _: click.Parameter, peers: str) -> str:
         return HTTP_PREFIX + peers.removeprefix(HTTP_PREFIX) if context.meta.get(HTTP_PREFIX) else peers
 
     def remember_insecure(context: click.Context, _: click.Parameter, is_insecure: bool) -> None:
+        # The prefix also serves as the key under which the flag is stored for `apply_insecure`.
         context.meta[HTTP_PREFIX] = is_insecure
 
     insecure_option = click.option(
         "--insecure",
         is_flag=True,
-        is_eager=True,  # The callback of --peer needs its value.
+        is_eager=True,  # Process this flag first, because the callback of --peer reads it.
         expose_value=False,
         callback=remember_insecure,
         help="Connect without TLS or authentication, to peers that were started with --insecure.",

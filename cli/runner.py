@@ -4,7 +4,7 @@ A submitted experiment is called a *task*, and a `TaskView` is the cluster's des
 one after another by default, so that the faults of one cannot affect the verdict of the next.
 
 A command that merely watches a task leaves the task running when the command exits. A command that both submits a task
-and waits for it cancels the task on exit.
+and waits for it cancels the task if the command exits early.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _CANCEL_TIMEOUT_SECONDS: Final = 60.0
-"""The time to wait for a canceled task to end. Reverting has its own timeouts and is much faster."""
+"""The time to wait for a canceled task to end. Reverting its faults has separate timeouts and is much faster."""
 _CLEANUP_GRACE_SECONDS: Final = 2.0
-"""How long cleanup may continue after a second Ctrl-C. This is enough to submit and cancel a task."""
+"""How long cleanup may continue after a second Ctrl-C. This is enough to finish a submission and cancel its task."""
 _SIGNAL_EXIT_BASE: Final = 128
 """By shell convention, a command killed by a signal exits with this base plus the signal's number."""
 _JUNIT_SUFFIX: Final = ".xml"
@@ -96,25 +96,26 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
     A second Ctrl-C limits the cleanup to `_CLEANUP_GRACE_SECONDS` instead of exiting immediately. Many users press
     Ctrl-C twice, and an immediate exit would keep the cancellation request from reaching the cluster.
     """
-    current_task = asyncio.current_task()
+    current_asyncio_task = asyncio.current_task()
     loop = asyncio.get_running_loop()
     received_signals: list[int] = []
 
     def cancel(*, repeat: bool) -> None:
-        if current_task is not None:
-            current_task.cancel()
+        if current_asyncio_task is not None:
+            current_asyncio_task.cancel()
             if repeat:
                 loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
 
     def on_signal(signal_number: int) -> None:
         if not received_signals:
             cancel(repeat=False)
-        elif signal_number == signal.SIGINT:  # The `timeout` program sends SIGTERM twice, so only SIGINT counts.
+        # Only a repeated SIGINT shortens the cleanup, because the `timeout` program always sends SIGTERM twice.
+        elif signal_number == signal.SIGINT:
             loop.call_later(_CLEANUP_GRACE_SECONDS, lambda: cancel(repeat=True))
         received_signals.append(signal_number)
 
     for signal_number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # This is the case under nohup.
+        is_ignored = signal.getsignal(signal_number) is signal.SIG_IGN  # For example, `nohup` ignores SIGHUP.
         if not is_ignored and threading.current_thread() is threading.main_thread():
             loop.add_signal_handler(signal_number, on_signal, signal_number)
     try:
@@ -124,28 +125,29 @@ async def cancel_on_signal(work: Awaitable[T]) -> T:
             raise
         raise SystemExit(_SIGNAL_EXIT_BASE + received_signals[0]) from None
     finally:
-        current_task = None  # The command is ending, so later signals have nothing to cancel.
+        current_asyncio_task = None  # The command is ending, so later signals have nothing to cancel.
 
 
 @contextlib.asynccontextmanager
 async def owned_tasks(client: Client, submission: TaskSubmission, task_ids: list[str]) -> AsyncIterator[list[TaskView]]:
     """Submit tasks, append their IDs to `task_ids`, and yield a list of their views.
 
-    If the submission or the block is canceled, the tasks that remain in the yielded list are canceled too. The
-    exception propagates only after their faults have been reverted.
+    The caller removes each task from the yielded list once the task has ended. If asyncio cancels the caller during the
+    submission or inside the `async with` block, the tasks still in the list are canceled on the cluster. The
+    `CancelledError` propagates only after their faults have been reverted.
     """
-    current_task = asyncio.current_task()
-    assert current_task is not None
-    submission_task = asyncio.ensure_future(submission)
+    current_asyncio_task = asyncio.current_task()
+    assert current_asyncio_task is not None
+    submission_future = asyncio.ensure_future(submission)
     views: list[TaskView] = []
     try:
-        views += await asyncio.shield(submission_task)
+        views += await asyncio.shield(submission_future)
         task_ids += [view.id for view in views]
         yield views
     except asyncio.CancelledError:
-        current_task.uncancel()
+        current_asyncio_task.uncancel()
         if not task_ids:
-            views += await _finish_submission(submission_task)
+            views += await _finish_submission(submission_future)
             task_ids += [view.id for view in views]
         if not await cancel_tasks(
             client, [view.id for view in views], success_suffix=f"; to run it again: {quoted_command()}"
@@ -208,11 +210,11 @@ async def _finish_submission(submission: Awaitable[list[TaskView]]) -> list[Task
 async def cancel_tasks(client: Client, tasks: Sequence[str], *, success_suffix: str = "") -> bool:
     """Cancel tasks and wait until they have ended.
 
-    If that fails or is interrupted, print which tasks are still running. `success_suffix` is appended to the message
-    that all faults are reverted.
+    If that fails or is interrupted, print which tasks are still running. On success, print "all faults are reverted",
+    followed by `success_suffix`.
 
     Returns:
-        False if a node was lost, so that its faults may still be active.
+        False if a node failed during a task, in which case its faults may still be active. True otherwise.
     """
     if not tasks:
         return True
@@ -252,8 +254,11 @@ class WaitOptions(NamedTuple):
     timeout: float | None
     """The time limit in seconds for each task, or for all of them if they run together."""
     keep_running: bool
+    """Whether the tasks keep running if the command stops waiting for them."""
     together: bool
+    """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
+    """The files to which the reports are written."""
 
 
 def check_reports(files: Sequence[Path], experiment_count: int) -> None:
@@ -307,11 +312,11 @@ async def _run_group(
     """Submit a group of experiments together, wait for each, and append the results to `finished` and `reports`."""
     from raftchaos.cli.hints import warn_about_unused_proxies
 
-    warning_tasks: list[asyncio.Task[None]] = []
+    proxy_checks: list[asyncio.Task[None]] = []
 
     async def submit_group() -> list[TaskView]:
         views = await submit_experiments(client, group, documents, cancel_on_error=not options.keep_running)
-        warning_tasks.append(asyncio.create_task(warn_about_unused_proxies(client, views)))
+        proxy_checks.append(asyncio.create_task(warn_about_unused_proxies(client, views)))
         return views
 
     submission = submit_group()
@@ -326,8 +331,8 @@ async def _run_group(
             finished += await submit_and_wait(client, submission, options.timeout, task_ids)
         ran_to_end = True
     finally:
-        for warning_task in warning_tasks:
-            warning_task.cancel()
+        for proxy_check in proxy_checks:
+            proxy_check.cancel()
         if options.reports:
             for task_id in task_ids:
                 try:

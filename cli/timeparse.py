@@ -27,7 +27,7 @@ def parse_timestamp(text: str) -> float:
 
 
 def parse_time_option(text: str | None, option: str) -> float | None:
-    """Parse the timestamp of an optional command-line option. Raises `UsageError` that names the option."""
+    """Parse the timestamp given for `option`, or return None if there is none. Raises `UsageError` if it is invalid."""
     try:
         return None if text is None else parse_timestamp(text)
     except ValueError:

@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
 _MAX_PORT: Final = 65_535
 _MAX_CLUSTER_PORTS: Final = 64
-"""The maximum number of ports for proxying one clustered service, such as Kafka. Each port counts as a proxy."""
+"""The maximum size of the port range for proxying a clustered service, such as Kafka. Each port needs one proxy."""
 DEFAULT_API: Final = "127.0.0.1:7480"
-"""The default address of the API of a peer (a raftchaos server), for both the peer and its clients."""
+"""The default API address of a peer (a raftchaos server). The peer listens there, and clients connect there."""
 HTTPS_PREFIX: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 HTTP_PREFIX: Final = "http://"
@@ -28,7 +28,10 @@ _CLOUD_METADATA_ADDRESSES: Final = (
     "100.100.100.200",
     "168.63.129.16",
 )
-"""The addresses of cloud metadata services that are not link-local: Amazon, Google, Oracle, Alibaba and Azure."""
+"""The cloud metadata addresses that lie outside the link-local ranges.
+
+In order, they belong to Amazon, Google, Oracle, Alibaba and Azure.
+"""
 
 
 def parse_address(text: str, *, what: str = "an address", any_port: bool = False) -> tuple[str, int]:
@@ -94,7 +97,7 @@ def _invalid_address(actual: str, requirement: str, *, hint: str | None = None) 
 
 
 def describe_address_change(listen: str, upstream: str) -> str:
-    """Return a phrase that tells the user which address to use so that a client goes through the proxy."""
+    """Return a phrase that tells the user to connect to the proxy's `listen` address instead of to `upstream`."""
     scheme = HTTP_PREFIX if upstream.startswith(HTTPS_PREFIX) else ""
     return f"{scheme}{listen} instead of {upstream}"
 
@@ -141,6 +144,7 @@ def is_wildcard(host: str) -> bool:
 
 
 def _parse_ip(text: str) -> IPv4Address | IPv6Address | None:
+    """Parse an IP address, or return None if it is invalid. An IPv4-mapped IPv6 address is returned as IPv4."""
     import ipaddress  # Imported lazily, because few addresses need it.
 
     try:

@@ -1,11 +1,12 @@
 """The formatting and printing of the command line's output.
 
-Most views return *parts*: lines of markup, and tables. A command passes them to `output.show` together with the data
-that they describe, and `--output` selects which of the two is printed.
+Most functions in this package return *parts*. A part is a line of markup or a table. A command passes both the parts
+and the underlying data to `output.show`, and `--output` selects whether the parts or the data are printed.
 
 - `output` prints parts, JSON and YAML, escapes untrusted text, and formats times and values.
-- `markup` converts style tags such as `[red]` to ANSI sequences without importing rich.
-- `task`, `nodes` and `faults` describe tasks, nodes and the catalog of fault types.
-- `dry_run` describes what an experiment would do, and observes the traffic to preview a search for weak spots.
+- `markup` converts style tags such as `[red]` to ANSI sequences without importing the `rich` library.
+- `task`, `nodes` and `faults` describe tasks (submitted experiments), nodes and the catalog of fault types.
+- `dry_run` describes what an experiment would do. If the experiment is an automatic search for faults that break a
+  service, `dry_run` also observes the service's traffic to preview the search.
 - `progress` shows a running task on stderr, as progress bars or as one line per change.
 """

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""
-_OBSERVATION_TIMEOUT_SECONDS = 150.0  # An observation ends long before this, unless other tasks hold its proxies.
+# An observation normally ends long before this. It takes longer only if other tasks are using the same proxies.
+_OBSERVATION_TIMEOUT_SECONDS = 150.0
 
 
 async def observe_traffic(
@@ -36,13 +37,16 @@ async def observe_traffic(
 ) -> dict[str, TaskView]:
     """Run an observation for each exploration that would be accepted, one after another.
 
-    The observations are canceled if this command ends first. Returns their tasks by the name of the exploration.
+    Returns the finished observations, keyed by the name of the exploration. If the command is interrupted, the running
+    observation is canceled.
     """
     observations = {}
     for document, preview in zip(experiments, previews, strict=True):
         if not (preview.accepted and any(step.scenario == EXPLORE for step in preview.steps)):
             continue
-        nodes_were_checked = preview.asked  # The nodes are consulted only for a caller with the role operator.
+        # `preview.asked` says whether the nodes were asked if they can run the experiment. They are asked only if the
+        # user has the "operator" role.
+        nodes_were_checked = preview.asked
         if not nodes_were_checked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
             requirement = "an approval" if nodes_were_checked else "the role operator"
             print_note(
@@ -58,7 +62,7 @@ async def observe_traffic(
 
 
 async def _submit_observation(client: Client, exploration: Document) -> list[TaskView]:
-    """Submit an observation. It gets its own name, so that looking up the exploration by name does not find it."""
+    """Submit an observation under a name of its own, so that it is not mistaken for the exploration in lookups."""
     source = exploration.source_data
     spec = {name: value for name, value in source["spec"].items() if name != "schedule"}
     spec["explore"] = {**exploration.data["spec"]["explore"], "lookOnly": True}
@@ -91,6 +95,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
     parts.append(rows)
     parts += pods_part(preview.steps) + conditions_part(preview.steps)
     for step in preview.steps:
+        # `step.deeds` describes what the step would do on each node, such as which processes it would affect.
         activities_by_node = step.deeds
         for node, activities in activities_by_node.items():
             parts.append(f"{escape(step.name)} on {escape(node)}: {escape(activities)}")
@@ -103,6 +108,7 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
         hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
     if preview.accepted:
+        # `preview.asked` says whether the nodes were asked if they can run the experiment.
         nodes_were_checked = preview.asked
         caveat = "" if nodes_were_checked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
@@ -126,6 +132,7 @@ def _format_limits(preview: PreviewAnswer) -> str:
     settings = {"maxNodes": bounds.max_nodes, "maxPercent": bounds.max_percent}
     configured = ", ".join(f"{key} {limit}" for key, limit in settings.items() if limit)
     detail = f" ({configured})" if configured else ""
+    # `takers` is the number of nodes on which a step runs at a time. `at_once` is the number that the limits allow.
     nodes_per_step = preview.takers
     max_concurrent = min(bounds.at_once, nodes_per_step or bounds.at_once)
     deadline = f"ends after {format_duration(preview.deadline_seconds)} at the latest"

@@ -1,6 +1,8 @@
 """The catalog of faults, as `raftchaos fault types` prints it.
 
-A *scenario* is a named combination of faults. A fault's *symptom* is what the users of a service would notice.
+A *scenario* is a named combination of faults. A fault's *symptom* is what the users of a service would notice, and its
+`needs` are the names of the capabilities that a machine must have to inject it. In the output, "here" means that this
+machine supports a fault or has a capability.
 """
 
 from __future__ import annotations
@@ -16,17 +18,21 @@ from raftchaos.records.record import to_plain
 def list_types(output: str) -> None:
     """Print all fault types and built-in scenarios."""
     unsupported_reasons = {name: capabilities.unsupported_reason(fault.needs) for name, fault in FAULTS.items()}
-    faults = table("users see", "fault", "kind", "here", "what it does")
+    faults_table = table("users see", "fault", "kind", "here", "what it does")
     previous_symptom = ""
     for fault in sort_by_symptom(FAULTS.values()):
-        symptom = fault.symptom if fault.symptom != previous_symptom else ""
+        symptom_cell = fault.symptom if fault.symptom != previous_symptom else ""
         previous_symptom = fault.symptom
-        faults.add_row(
-            symptom, fault.type, fault.kind, "no" if unsupported_reasons[fault.type] else "yes", escape(fault.summary)
+        faults_table.add_row(
+            symptom_cell,
+            fault.type,
+            fault.kind,
+            "no" if unsupported_reasons[fault.type] else "yes",
+            escape(fault.summary),
         )
-    scenarios = table("scenario", "faults", "summary")
+    scenarios_table = table("scenario", "faults", "summary")
     for name, scenario_faults in BUILT_IN_SCENARIOS.items():
-        scenarios.add_row(
+        scenarios_table.add_row(
             name,
             ", ".join(scenario_fault.type for scenario_fault in scenario_faults),
             escape(SCENARIO_SUMMARIES.get(name)),
@@ -45,7 +51,7 @@ def list_types(output: str) -> None:
         ],
     }
     hint = "`raftchaos fault types NAME` shows the parameters of a fault type, and what this machine lacks for it"
-    show(output, data, faults, scenarios, hint)
+    show(output, data, faults_table, scenarios_table, hint)
 
 
 def show_type(name: str, output: str) -> None:

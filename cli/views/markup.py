@@ -1,7 +1,8 @@
 """Style tags in lines of text, such as `[red]failed[/]`.
 
-The syntax is a subset of the console markup of the library rich, so the same text works in a rich table. This module
-converts plain lines itself, because importing rich would noticeably slow down a command that prints no table.
+The syntax is a subset of the console markup of the `rich` library, so the same text also works in a `rich` table. This
+module renders text outside tables without `rich`, because importing the library would noticeably slow down a command
+that prints no table.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-# Everything that rich reads as a tag. An odd number of backslashes before it makes it literal text.
+# Matches anything that `rich` treats as a tag. A tag that follows an odd number of backslashes is literal text.
 _TAG: Final = re.compile(r"(?P<backslashes>\\*)(?P<tag>\[[a-z#/@][^\[\]]*\])")
 
 _ANSI_SEQUENCES: Final = {

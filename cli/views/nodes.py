@@ -1,6 +1,7 @@
 """The table of nodes that `raftchaos status` and `raftchaos node list` print.
 
-A *run* is one step of an experiment on one node. A *drained* node accepts no new runs.
+A *run* is one step of an experiment on one node, and it is *live* while its faults may be active. A *drained* node
+accepts no new runs.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ def nodes_table(nodes: Sequence[NodeView]) -> TableContent:
     )
     for node in nodes:
         role = "leader" if node.leader else (node.role or "-")
+        # `node.behind` is the number of committed Raft log entries that the node has not acknowledged.
         entry_noun = "entry" if node.behind == 1 else "entries"
         lag_suffix = f" ({node.behind} log {entry_noun} behind)" if node.behind else ""
         status = colorize(node.status)

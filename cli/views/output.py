@@ -64,7 +64,7 @@ _CONTROL_ESCAPES = {
 }
 """Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
 UNLIMITED_WIDTH = 1_000_000
-"""The width of a pipe or file, in which nothing should be wrapped or truncated."""
+"""The width assumed for output to a pipe or file. It is so large that nothing is wrapped or truncated."""
 PEERS_META_KEY = "raftchaos.asked"
 """The key in click's `Context.meta` for the value of `--peer`. It is absent if the option has its default."""
 
@@ -82,8 +82,8 @@ class OutputFailedError(RaftchaosError):
 class TableContent:
     """The headers and cells of a table, as markup.
 
-    Commands build this instead of a rich table, so that rich is imported only when a table is really printed, and not
-    for `-o json` or an empty list.
+    Commands build this instead of a table of the `rich` library, so that `rich` is imported only when a table is
+    actually printed. No table is printed for `-o json` or for an empty list.
     """
 
     def __init__(self, columns: Sequence[str], right: Sequence[str], no_wrap: Sequence[str]) -> None:
@@ -158,7 +158,7 @@ def raw_stream(stream: TextIO) -> TextIO:
 
 
 def can_redraw(stream: TextIO | None) -> bool:
-    """Return whether the stream is a terminal that can redraw. Emacs's shell and CI consoles cannot."""
+    """Return whether the stream is a terminal that can redraw lines. Emacs's shell and CI consoles cannot."""
     return stream is not None and stream.isatty() and os.environ.get("TERM", "dumb") not in ("dumb", "unknown")
 
 
@@ -200,7 +200,7 @@ def as_yaml(documents: Sequence[Any]) -> str:
     import yaml
 
     class Dumper(yaml.SafeDumper):
-        """A dumper that quotes strings such as 12e5, which are numbers in YAML 1.2 but not to PyYAML."""
+        """A dumper that quotes strings such as 12e5, which YAML 1.2 reads as numbers but PyYAML leaves unquoted."""
 
     Dumper.add_representer(
         str,
@@ -212,7 +212,10 @@ def as_yaml(documents: Sequence[Any]) -> str:
 
 
 def show(output: str, data: Any, *parts: RenderableType) -> None:
-    """Print a command's result: `data` if `output` is `json` or `yaml`, and otherwise the lines and tables `parts`."""
+    """Print a command's result. If `output` is `json` or `yaml`, print `data`. Otherwise print `parts`.
+
+    Each part is a line of markup or a table.
+    """
     if output == "json":
         emit(json.dumps(to_builtins(data), indent=2, ensure_ascii=False))
     elif output == "yaml":
@@ -224,7 +227,7 @@ def show(output: str, data: Any, *parts: RenderableType) -> None:
 
 
 def print_note(text: str) -> None:
-    """Print a message that is not part of the result on stderr, ignoring write errors."""
+    """Print a message on stderr, ignoring write errors. Use this for text that is not part of the command's result."""
     with contextlib.suppress(OSError):
         print(add_peer_option(text), file=sys.stderr, flush=True)
 
@@ -250,7 +253,10 @@ def quoted_command() -> str:
 
 
 def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, click.Command]:
-    """Return the path, such as `raftchaos task show`, and the command that `arguments` select below `root`."""
+    """Find the subcommand of `root` that `arguments` select.
+
+    Returns its full name, such as `raftchaos task show`, and the command object.
+    """
     path = ["raftchaos"]
     context = click.Context(root)
     command = root
@@ -264,7 +270,11 @@ def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, cl
 
 
 def command_with_peer(root: click.Command, command_line: str, peers: str) -> str:
-    """Add `--peer` to a raftchaos command line, if the command accepts that option and does not have it yet."""
+    """Add `--peer` to a raftchaos command line, if the command accepts that option and does not have it yet.
+
+    A command line with `--all` is left unchanged, because `raftchaos fault revert --all` acts on the local data
+    directory.
+    """
     invocation, redirect_operator, redirect_target = command_line.partition(" > ")
     arguments = invocation.split()
     options = {argument.partition("=")[0] for argument in arguments}
@@ -334,9 +344,9 @@ def _render_with_rich(parts: Sequence[RenderableType]) -> str:
 
 
 def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Table:
-    """Size the columns so that no word is broken, because users copy values such as addresses.
+    """Size the columns of the table `rows` so that no word is split, because users copy values such as addresses.
 
-    If the terminal is too narrow for that, return a two-column table with one line for each value instead.
+    If the terminal is too narrow for that, return a two-column table instead, with a header and a value on each line.
     """
     from rich.measure import Measurement
 
@@ -415,7 +425,7 @@ def format_age(wall_ms: int | float | None, now_ms: float) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """Format a duration in seconds, minutes, hours or days, using the largest unit that fits at least twice."""
+    """Format a duration in seconds, minutes, hours or days, using the largest unit in which the value is at least 2."""
     for limit_seconds, unit, unit_seconds in ((120, "s", 1), (7200, "min", 60), (172_800, "h", 3600)):
         if seconds < limit_seconds:
             return f"{seconds / unit_seconds:.0f} {unit}"

@@ -25,10 +25,15 @@ if TYPE_CHECKING:
 
 BAR_WIDTH = 24
 RESERVED_LINES = 5
-"""Screen lines reserved for the task, its current activity, the count of hidden runs, the command, and a margin."""
+"""The screen lines that are not available for the bars of runs.
+
+One line each is reserved for the task's own bar, its current activity, the count of hidden runs, the command that the
+user typed, and a margin.
+"""
 MIN_RUN_LINES = 5
+"""The minimum number of lines for the bars of runs, however small the terminal is."""
 SEARCH_INTERVAL_SECONDS = 15
-"""The time between two lines about the progress of an exploration."""
+"""The time between two lines that report the progress of an exploration."""
 
 
 class Display(Protocol):
@@ -110,8 +115,8 @@ class LineDisplay:
                 self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
         if (search_progress := self._search.update(view)) and view.findings:
             _, line = search_progress
-            # A new line is printed once per interval, and also as soon as the first request arrives. Otherwise the
-            # display would still say "waiting for requests".
+            # A line is printed once per interval, and also when the service receives its first request. Without that
+            # extra line, "waiting for requests" would remain the latest line until the next interval.
             interval_number = view.findings.seconds // SEARCH_INTERVAL_SECONDS
             has_requests = view.findings.requests > 0
             self._print_if_changed("search", f"{interval_number} {has_requests}", line)
@@ -128,7 +133,7 @@ class BarDisplay:
     """A display with a progress bar for each run. Between updates the bars advance by the local clock."""
 
     def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
-        """Create the display. `print_line` prints the lines that remain above the bars."""
+        """Create the display. `print_line` prints permanent lines above the bars, such as newly found weak spots."""
         self._search = ExplorationProgress(print_line)
         self._search_progress: tuple[float, str] | None = None
         self._view: TaskView | None = None
@@ -153,7 +158,7 @@ class BarDisplay:
         if view is None:
             grid.add_row("waiting for the cluster")
             return grid
-        # An exploration's runs last until the deadline, so they show no progress.
+        # An exploration's runs are planned to last until its deadline, so their bars would not reflect its progress.
         if search_progress := self._search_progress:
             fraction, line = search_progress
             grid.add_row(f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(fraction))
@@ -194,7 +199,7 @@ def select_visible_runs(
 ) -> tuple[list[tuple[StepView, RunView]], int]:
     """Return the runs that fit on `line_count` lines, in their original order, and the number of hidden runs.
 
-    Unfinished runs have priority, followed by the last of the finished runs.
+    Unfinished runs have priority. Any remaining lines go to the finished runs nearest to the end of the list.
     """
     capacity = max(line_count, MIN_RUN_LINES)
     if len(runs) <= capacity:
@@ -209,6 +214,7 @@ def run_progress(run: RunView, now_ms: float) -> float:
     """Return a run's progress from 0 to 1."""
     if run.ended_ms:
         return 1.0
+    # `active_ms` is the time at which the run's faults became active, or 0 if they have not.
     if not run.active_ms or run.duration_seconds <= 0:
         return 0.0
     fraction: float = (now_ms - run.active_ms) / 1000 / run.duration_seconds

@@ -41,9 +41,9 @@ if TYPE_CHECKING:
     )
 
 LATE_REPORT_SECONDS = 5.0
-"""If a run's end is reported this long after it was due, its node is assumed to have been cut off."""
+"""If a run's end is reported this long after it was due, its node is assumed to have lost contact with the cluster."""
 UNOBSERVED_END_REASONS = frozenset({InterruptReason.NODE_FAILED, InterruptReason.RESTART})
-"""The reasons for which the real end of a run is unknown."""
+"""The interruption reasons that leave the actual end time of a run unknown."""
 NO_VERDICT_HINT = "add `steadyState` to the experiment to get a verdict"
 _ASSERTION_VERDICTS = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 _WAITING_DESCRIPTIONS = {
@@ -135,7 +135,8 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
-    if dropped_details := view.shed:  # These were dropped from the stored task to limit its size.
+    # `view.shed` names the details that were dropped from the stored task to limit its size.
+    if dropped_details := view.shed:
         parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
     return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
 
@@ -146,20 +147,27 @@ def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
 
 
 def is_uneventful_exploration(view: TaskView) -> bool:
-    """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
-    is_single_step = view.exploration is not None and not view.exploration.is_sequential
-    return is_single_step and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
+    """Return whether the task is an exploration whose runs are not worth showing, because none ended early.
+
+    This is never true of a sequential exploration, which applies one set of faults after another to all requests.
+    """
+    is_nonsequential_exploration = view.exploration is not None and not view.exploration.is_sequential
+    return is_nonsequential_exploration and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
 
 
 def mode_suffix(view: TaskView | PreviewAnswer) -> str:
-    """Return the task's mode in parentheses, or nothing for a single node, where the mode has no effect."""
+    """Return the task's coordination mode, such as `parallel`, in parentheses.
+
+    Return an empty string if the task targets a single node, because the mode then has no effect.
+    """
     return f" ({escape(view.mode)})" if len(view.targets) > 1 else ""
 
 
 def _service_parts(view: TaskView) -> list[RenderableType]:
     """Return the results of the probes and assertions, and the traffic through the proxies.
 
-    A task with the verdict `observed` has no probes, and its verdict already describes the traffic.
+    Return no parts if the verdict is `observed`. Such a task has no probes, and the explanation of its verdict already
+    describes the traffic.
     """
     if view.service is None or view.verdict == Verdict.OBSERVED:
         return []
@@ -168,10 +176,12 @@ def _service_parts(view: TaskView) -> list[RenderableType]:
         numeric_columns.append("not asked")
     rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
-        # These are the numbers of all checks, of failed checks, and of checks that could not run.
+        # `asked` counts all checks, `bad` the failed checks, and `unknown` the checks that could not run.
         counts = (probe.asked, probe.bad, probe.unknown)
         rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
+    # `clients` is a sentence about what the service's clients experienced during the faults.
     traffic_lines = [f"requests through the proxies: {escape(view.service.clients)}"] if view.service.clients else []
+    # `held` is an assertion's result (None if unknown), and `told` is a sentence with the actual and expected values.
     assertion_lines = (
         f"assertion {colorize(_ASSERTION_VERDICTS[assertion.held])}: {escape(assertion.told)}"
         for assertion in view.service.assertions
@@ -187,6 +197,8 @@ def search_parts(view: TaskView) -> list[RenderableType]:
 
     if (search := summarize_search(view)) is None:
         return []
+    # `total` is a summary line, `others` are notes on faults that are not weak spots, and `risk` states how certain the
+    # findings are.
     lines = ["", escape(search.total)]
     for spot in search.weak_spots:
         lines += [f"[red]{spot.number:2}[/]  [bold]{escape(spot.name)}[/] {escape(spot.effect)}"]
@@ -201,7 +213,10 @@ def search_parts(view: TaskView) -> list[RenderableType]:
 
 
 def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
-    """Return a table of each probe's latency percentiles before, during and after the faults, with its limit."""
+    """Return a table of each probe's latency percentiles before, during and after the faults.
+
+    The column "promised" shows the probe's latency limit.
+    """
     numeric_columns = ["p50", "p95", "p99", "promised"]
     rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
@@ -234,7 +249,7 @@ def _verdict_part(view: TaskView) -> list[RenderableType]:
 
 
 def disabled_safety_nets_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:
-    """Return a line that names the safety nets that a task or preview has disabled."""
+    """Return a line that names the safety checks that the experiment disables, which `view.disarmed` lists."""
     return [f"[yellow]without the safety net {escape(', '.join(view.disarmed))}[/]"] if view.disarmed else []
 
 
@@ -261,12 +276,12 @@ def format_fault_types(step: StepDefinition) -> str:
 
 
 def format_touched(run: RunView) -> str:
-    """Format how much each fault of a run affected, in its own unit, such as `120, 65536` for two faults."""
+    """Format the touched count of each fault of a run, such as `120, 65536` for two faults. Units vary by fault."""
     return ", ".join(str(int(effect.get(TOUCHED_COUNTER, 0))) for effect in run.effects)
 
 
 def format_counters(run: RunView) -> str:
-    """Format the other counters of each fault of a run, such as `requests 120, bytes 4096; bytes 4096`."""
+    """Format each fault's counters except the touched count, such as `requests 120, bytes 4096; bytes 4096`."""
     per_fault = (
         ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED_COUNTER)
         for effect in run.effects
@@ -275,9 +290,10 @@ def format_counters(run: RunView) -> str:
 
 
 def format_active_seconds(run: RunView, planned_seconds: float) -> str:
-    """Format the seconds for which a run's faults were active.
+    """Format the number of seconds for which a run's faults were active.
 
-    The prefix `≤` marks an upper bound: the node failed, or it was cut off and reported the end later.
+    `run.active_ms` is the time at which they became active. The prefix `≤` marks an upper bound: the node failed, or it
+    lost contact with the cluster and reported the end late.
     """
     if not run.active_ms or not run.ended_ms:
         return "-"

@@ -1,12 +1,14 @@
 """The agent: the reconciliation loop that makes the runs on this node match the replicated state.
 
-A *run* is one step of a task on one node. The node requests a run, and the cluster *grants* (permits) it. The run's
-faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
-identifies one uninterrupted lease. A *halt* is an emergency stop, and an *incarnation* is one start of the peer.
+A *peer* is a raftchaos server, and the replicated state records each peer as a *node*. A *task* is an accepted
+experiment, and a *run* is one step of a task on one node. The node requests a run, and the cluster *grants* (permits)
+it. The run's faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An
+*epoch* identifies one uninterrupted lease. A *halt* is an emergency stop, and an *incarnation* is one start of the
+peer.
 
 In each iteration, `raftchaos.agent.reconcile` decides what to do, and the agent carries it out: it requests runs from
-the cluster, injects and reverts their faults through the executor, and reports their progress. Injecting and reverting
-never wait for a report.
+the cluster, injects and reverts their faults through the executor, and reports their progress. The agent never delays
+an injection or a revert to wait for the cluster to acknowledge a report.
 """
 
 from __future__ import annotations
@@ -36,7 +38,8 @@ from raftchaos.model.state.statuses import InterruptReason
 
 _TICK_SECONDS: Final = 0.25  # The longest pause between two iterations while there are runs.
 _REQUEST_RETRY_SECONDS: Final = 1.0  # The delay before a refused run is requested again.
-_REPORT_RETRY_SECONDS: Final = 0.7  # The delay before a report that is not yet in the state is repeated.
+# The delay before a report is sent again if the replicated state does not reflect it yet.
+_REPORT_RETRY_SECONDS: Final = 0.7
 _INITIAL_REVERT_BACKOFF_SECONDS: Final = 0.2  # It doubles after each failed attempt.
 _FINAL_REPORT_TIMEOUT_SECONDS: Final = 1.0  # How long a stopping peer waits to report the end of its runs.
 
@@ -54,8 +57,11 @@ class Agent:
         self._reporter = RunReporter(peer)
         self._throttle = StartThrottle(peer.clock)
         self._runs: dict[RunId, LocalRun] = {}
+        # The lease epoch in which each run's grant was first seen.
         self._grant_epochs: dict[RunId, int] = {}
+        # The time at which each offered run was first seen. An offered run is one that any node may request.
         self._offered_at: dict[RunId, float] = {}
+        # The earliest time at which each refused injection may be attempted again.
         self._retry_start_at: dict[RunId, float] = {}
         self._is_log_replayed = False
         self._is_stopping = False
@@ -79,7 +85,7 @@ class Agent:
             self.wake()
 
     def on_lapsed(self, epoch: int) -> None:
-        """Reconcile after the lease has expired, which reverts every fault that was injected under it."""
+        """Reconcile after the lease has expired. The reconciliation reverts every fault injected under that lease."""
         self.wake()
 
     def active_faults(self) -> tuple[ActiveFault, ...]:
@@ -103,8 +109,8 @@ class Agent:
     def previous_runs_reported(self) -> bool:
         """Whether the cluster knows how all runs of this peer's earlier incarnations ended.
 
-        The peer must not enter itself in the node registry before then. Doing so would end those runs without their
-        results.
+        The peer must not register its new incarnation with the cluster until this is true. Registering would make the
+        cluster mark those runs as ended, without their results.
         """
         if not self._executor.reverted_runs() and not self._executor.unfinished_runs():
             return True  # No earlier incarnation started a run.
@@ -114,7 +120,7 @@ class Agent:
         )
 
     def problems(self) -> tuple[str, ...]:
-        """Return a message for each run whose revert is stuck."""
+        """Return a message for each stuck run. A run is stuck if reverting it has kept failing for too long."""
         return tuple(
             f"{run} could not be reverted: {local.problem}" for run, local in sorted(self._runs.items()) if local.stuck
         )
@@ -128,7 +134,7 @@ class Agent:
         )
 
     async def stop(self, timeout: float = limits.REVERT_BUDGET + limits.REVERT_SLACK) -> bool:
-        """Revert all faults, start no new ones, and report to the cluster if there is a quorum.
+        """Revert all faults and start no new ones. If there is a quorum, report the end of the runs to the cluster.
 
         The coroutine `Agent.run` must keep running until this method returns.
 
@@ -208,7 +214,9 @@ class Agent:
     def _seconds_until_next_tick(self) -> float | None:
         """Return the seconds until the next deadline, or None if the agent is idle.
 
-        The result is at most `_TICK_SECONDS`, because asyncio's timers do not advance while the system is suspended.
+        Deadlines use the boot clock, which keeps advancing while the system is suspended, but asyncio's timers do not.
+        The result is therefore capped at `_TICK_SECONDS`, so that a missed deadline is noticed soon after the system
+        resumes.
         """
         if self._is_idle:
             return None
@@ -249,12 +257,17 @@ class Agent:
         starting_count = sum(1 for local in self._runs.values() if local.phase is LocalRunPhase.STARTING)
         if now < self._retry_start_at.get(run, 0.0) or starting_count >= limits.MAX_RUN_ACTIONS:
             return
-        desired = self._peer.state.runs[run]
-        fault_types = fault_keys(self._peer.state, desired)
+        replicated_run = self._peer.state.runs[run]
+        fault_types = fault_keys(self._peer.state, replicated_run)
         step, _ = self._step_and_seed(run)
         irreversible = step is not None and not step.runs_full_duration
         local = LocalRun(
-            run, desired.targets, fault_types, desired.duration_seconds, self._lease.epoch, irreversible=irreversible
+            run,
+            replicated_run.targets,
+            fault_types,
+            replicated_run.duration_seconds,
+            self._lease.epoch,
+            irreversible=irreversible,
         )
         self._runs[run] = local
         self._spawn(run, self._inject(local))
@@ -290,18 +303,18 @@ class Agent:
         """Return the final status and reason of a run whose injection failed.
 
         The run counts as interrupted after a halt, a shutdown or a cancellation, and as failed otherwise. A one-shot
-        run, whose faults act only once, always counts as failed. Its faults may have taken effect, so it must not be
-        retried as an interrupted run could be.
+        run, whose faults act only once, always counts as failed. The cluster may retry an interrupted run, and that
+        could repeat a one-shot fault that has already taken effect.
         """
-        desired = self._peer.state.runs.get(local.id)
+        replicated_run = self._peer.state.runs.get(local.id)
         if one_shot:
             return RunStatus.FAILED, str(error)
         if self._halts.halted or self._peer.state.halted:
             return RunStatus.INTERRUPTED, str(InterruptReason.HALT)
         if self._is_stopping:
             return RunStatus.INTERRUPTED, str(InterruptReason.RESTART)
-        if desired is not None and desired.status is RunStatus.REVERTING:
-            return RunStatus.INTERRUPTED, desired.reason or str(InterruptReason.CANCEL)
+        if replicated_run is not None and replicated_run.status is RunStatus.REVERTING:
+            return RunStatus.INTERRUPTED, replicated_run.reason or str(InterruptReason.CANCEL)
         return RunStatus.FAILED, str(error)
 
     def _authorize_injection(self, local: LocalRun) -> float:
@@ -310,12 +323,16 @@ class Agent:
         The executor calls this while it holds the lock of the undo journal, the file that records how to revert faults.
         """
         now = self._peer.clock.boot()
-        desired = self._peer.state.runs.get(local.id)
+        replicated_run = self._peer.state.runs.get(local.id)
         if self._is_stopping or self._halts.halted or self._peer.state.halted:
             raise Refused("halted")
         is_first_injection = local.phase is LocalRunPhase.STARTING
         allowed_statuses = (RunStatus.GRANTED,) if is_first_injection else (RunStatus.GRANTED, RunStatus.ACTIVE)
-        if desired is None or desired.status not in allowed_statuses or desired.incarnation != self._peer.incarnation:
+        if (
+            replicated_run is None
+            or replicated_run.status not in allowed_statuses
+            or replicated_run.incarnation != self._peer.incarnation
+        ):
             raise Refused("the run is no longer granted")
         if not self._lease.is_valid(now) or self._lease.epoch != local.lease_epoch:
             raise Refused("the lease under which the run was granted has expired")
@@ -334,11 +351,11 @@ class Agent:
         started_at = self._peer.clock.boot()
         backoff = Backoff(_INITIAL_REVERT_BACKOFF_SECONDS, limits.MAX_REVERT_RETRY_DELAY)
         while True:
-            revert = await self._try_to_revert(local, started_at)
-            local.effects = revert.effects or local.effects
-            if revert.ok:
+            revert_result = await self._try_to_revert(local, started_at)
+            local.effects = revert_result.effects or local.effects
+            if revert_result.ok:
                 break
-            self._record_revert_failure(local, revert.error, started_at)
+            self._record_revert_failure(local, revert_result.error, started_at)
             await asyncio.sleep(backoff.next())
         assert local.status is not None
         self._peer.meter.reverted(self._peer.clock.boot() - started_at)
@@ -353,7 +370,8 @@ class Agent:
     async def _try_to_revert(self, local: LocalRun, started_at: float) -> RevertResult:
         """Make one attempt to revert a run.
 
-        If the attempt hangs, record that as a failure and keep waiting, because its thread cannot be stopped.
+        If the attempt hangs, record a failure but keep waiting, because the thread that performs the revert cannot be
+        stopped.
         """
         assert self._group is not None
         attempt = self._group.create_task(self._executor.revert(str(local.id)))
@@ -392,9 +410,11 @@ class Agent:
         if step is not None:
             try:
                 targets = await self._executor.resolve(step)
-            # If the run is requested without targets, the cluster checks the registry itself and reports the problem.
+            # Unless the request is postponed below, it is sent without targets. The cluster then checks its node
+            # registry and reports the problem.
             except RaftchaosError as error:
                 log.info("this node has no target for run=%s: %s", run, error)
+                # `ApiServerFailed` refers to the Kubernetes API server.
                 if isinstance(error, ApiServerFailed) or (
                     isinstance(error, NotFound) and self._target_may_appear(run, step)
                 ):
@@ -408,8 +428,10 @@ class Agent:
     def _target_may_appear(self, run: RunId, step: ResolvedStep) -> bool:
         """Return whether a missing target is worth waiting for.
 
-        Waiting helps if the previous target has exited, because its replacement may still be starting. Waiting also
-        helps if the target is a pod, because the leader looks the pods up again when no run starts on them.
+        This requires `step.retarget`, which lets a fault move on to the replacement of a process or pod that has ended.
+        Waiting then helps if the previous target has exited, because its replacement may still be starting. Waiting
+        also helps if the step targets pods, because the leader repeats its pod lookup if no run starts on the pods that
+        it found.
         """
         runs = self._peer.state.runs_of(run.task)
         target_was_replaced = any(
@@ -418,6 +440,7 @@ class Agent:
         return step.retarget and (target_was_replaced or bool(step.pods))
 
     async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:
+        """Send a report to the cluster, and return whether the cluster answered."""
         answer = await self._reporter.propose(run, command, _REPORT_RETRY_SECONDS)
         self.wake()
         return answer is not None

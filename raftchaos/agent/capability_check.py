@@ -1,8 +1,9 @@
-"""Checks that the target nodes can run the steps of a task before the task is accepted.
+"""The check, made before a task is accepted, that its target nodes can run its steps.
 
-A *task* is an experiment that the cluster runs. The cluster's node registry says which fault types a node supports, but
-only the node itself knows whether an interface or process exists, or whether an existing qdisc (Linux queuing
-discipline) conflicts with the fault. Each target therefore performs a dry run of the steps.
+A *task* is an experiment that the cluster runs, and its *targets* are the nodes on which it injects faults. Each node
+is a raftchaos server, which the code also calls a *peer*. The cluster's node registry says which fault types a node
+supports. However, only the node itself knows whether an interface or process exists, or whether an existing qdisc
+(Linux queuing discipline) conflicts with the fault. Each target therefore performs a dry run of the steps.
 
 A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a
 target once the registry marks it as down. Without a quorum the check does not wait at all, because the task cannot be
@@ -26,7 +27,7 @@ from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 from raftchaos.records.record import PeerMessage, Text, pack, unpack
 
-_MAX_PENDING_REQUESTS: Final = 64  # Requests from other peers that wait for an answer.
+_MAX_PENDING_REQUESTS: Final = 64  # The maximum number of incoming requests that can be queued.
 
 
 class StepCapability(NamedTuple):
@@ -47,7 +48,7 @@ class CapabilityRequest(PeerMessage, frozen=True):
     requester: str
     to: str
     steps: bytes
-    """The serialized steps, which are packed only once for all recipients."""
+    """The steps, already serialized, so that one serialization serves all recipients."""
 
 
 class CapabilityResponse(PeerMessage, frozen=True):
@@ -61,7 +62,10 @@ class CapabilityResponse(PeerMessage, frozen=True):
 def _step_refusal(
     step: ResolvedStep, refusals: Mapping[str, StepCapability], *, needs_every_target: bool, target_count: int
 ) -> Refused:
-    """Build the error for a step that too few targets can run, from the answers of those that cannot."""
+    """Build the error for a step that too few targets can run.
+
+    `refusals` holds the answers of the targets that cannot run the step, by node name.
+    """
     if target_count == 1:
         ((node, refusal),) = refusals.items()
         subject = f"{node} cannot"
@@ -125,8 +129,8 @@ class CapabilityChecker:
     async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
         """Return each node's capability for each step, waiting at most `limits.CAPABILITY_TIMEOUT` seconds.
 
-        An active node that does not answer counts as incapable. A node that does not answer is omitted instead if it is
-        known to be down or if there is no quorum.
+        A node that does not answer is reported as incapable if the registry lists it as active and the cluster has a
+        quorum and a leader. Otherwise that node is omitted from the result.
         """
         packed_steps = pack(steps)
         capabilities = {self._peer.name: await self._dry_run_steps(steps)} if self._peer.name in nodes else {}
@@ -138,7 +142,7 @@ class CapabilityChecker:
                     *(self._query_node(request_id, node, packed_steps) for request_id, node in recipients.items())
                 )
         except TimeoutError:
-            pass  # Silent nodes are reported below.
+            pass  # The nodes that did not answer are handled below.
         finally:
             responses = {node: self._responses.pop(request_id) for request_id, node in recipients.items()}
         for node, response in responses.items():
@@ -161,17 +165,17 @@ class CapabilityChecker:
             await asyncio.wait([response], timeout=limits.CAPABILITY_POLL_INTERVAL)
 
     def _is_expected_to_respond(self, node: str, node_status: NodeStatus = NodeStatus.ACTIVE) -> bool:
-        """Return whether the node has `node_status` and the cluster has a quorum and a leader.
+        """Return whether the registry lists the node with `node_status`, and the cluster has a quorum and a leader.
 
-        Without those, the status in the registry may be outdated and would not be corrected.
+        Without a quorum and a leader the registry cannot be updated, so the node's status may be outdated.
         """
-        status = self._peer.log.status()
+        raft_status = self._peer.log.status()
         registry_entry = self._peer.state.nodes.get(node)
         return (
             registry_entry is not None
             and registry_entry.status is node_status
-            and status.quorum.has_quorum
-            and status.leader is not None
+            and raft_status.quorum.has_quorum
+            and raft_status.leader is not None
         )
 
     async def _dry_run_steps(self, steps: Sequence[ResolvedStep]) -> tuple[StepCapability, ...]:
@@ -202,7 +206,7 @@ class CapabilityChecker:
             self._incoming.put_nowait(message)
 
     async def run(self) -> None:
-        """Answer requests until cancelled, with several workers so that a hanging lookup delays only one response."""
+        """Answer requests until canceled. With several workers, a hanging dry run delays only one response."""
         async with asyncio.TaskGroup() as group:
             for _ in range(limits.MAX_TARGET_LOOKUPS):
                 group.create_task(self._serve_requests())

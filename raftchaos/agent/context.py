@@ -1,7 +1,7 @@
-"""The context that all components of a peer share: its identity, and its access to the cluster.
+"""The context that all components of a peer (a raftchaos server) share: its identity and its access to the cluster.
 
-An *incarnation* is a number that identifies one start of the peer. The *registry* is the list of nodes in the
-replicated state.
+An *incarnation* is a number that identifies one start of the peer. The *registry* is the list of peers in the
+replicated state, and each of its entries is a `Node`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from raftchaos.model.state.nodes import Node
 
 
 class PeerContext:
-    """The identity, replicated log and state, clock and message bus of one start of a peer."""
+    """The objects that a peer's components share during one incarnation.
+
+    These are the peer's identity, the replicated log, the state machine, the clock, the metrics and the message bus.
+    """
 
     def __init__(
         self,
@@ -36,6 +39,7 @@ class PeerContext:
         """Create the context. `incarnation` identifies this start, and `directory` is the data directory's ID."""
         self.name = name
         self.incarnation = incarnation
+        # This is the ID of the data directory, not its path.
         self.directory = directory
         self.log = log
         self.machine = machine
@@ -65,7 +69,7 @@ class PeerContext:
         return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
 
     async def write(self, command: Command, request_id: str = "") -> ProposalResult:
-        """Propose a command like `propose`, but also raise the cluster's error if it rejects the command."""
+        """Propose a command like `propose`. If the state machine rejects the command, raise the corresponding error."""
         outcome = await self.propose(command, request_id)
         raise_for_result(outcome.result)
         return outcome

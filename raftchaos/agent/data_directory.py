@@ -25,9 +25,11 @@ from raftchaos.records.files import check_format_versions, read_record, write_re
 from raftchaos.records.record import Count, Record
 
 _MAX_INCARNATION_STEP: Final = 2**20
-"""The bound of the random increment that is used when the clock is behind the last incarnation.
+"""The upper bound of a random increment to the incarnation.
 
-The randomness gives different incarnations to two peers that start from copies of one directory.
+A new incarnation is normally the current time in milliseconds. If that time is not greater than the previous
+incarnation, the previous incarnation is increased by a random amount instead. The randomness gives different
+incarnations to two peers that start from copies of one directory.
 """
 
 
@@ -38,14 +40,17 @@ class StoredIdentity(Record, frozen=True):
     cluster: str
     """The ID of the cluster that the peer is founding, is joining or belongs to. Initially empty."""
     has_raft_files: bool
-    """Whether the peer's Raft files have been created. From then on, they must exist."""
+    """Whether the peer's Raft files have been created. If so, missing files mean that data was lost."""
     was_admitted: bool
     """Whether the peer has ever been a voter or an observer.
 
     If such a peer is no longer a member, it has been removed and does not rejoin by itself.
     """
     directory_id: str
-    """The random ID of this directory. It distinguishes the peer from one of the same name that lost its data."""
+    """The random ID of this directory.
+
+    A peer that loses its data and restarts under the same name gets a new ID, so the cluster can detect the loss.
+    """
     incarnation: Count
     """The incarnation of the latest start, normally the start time in milliseconds.
 
@@ -62,15 +67,16 @@ class DataDirectory:
         Raises:
             UnsupportedFormat: If another version of raftchaos wrote the directory in an incompatible format. The
                 directory is then left unchanged.
-            DataCorrupt: If the identity file is damaged or missing.
-            HostEnvironmentError: If the directory cannot be used, or if other users may write to it.
+            DataCorrupt: If the identity file is damaged, or is missing although Raft files exist.
+            HostEnvironmentError: If the directory cannot be used, or if other users have permission to write to it.
         """
         self.path = path
         try:
             if path.exists():
                 check_directory_writers(path)
                 check_format_versions(path)
-            # This also opens the lock file on a read-only disk, so that leftover faults can still be reverted.
+            # `open_lock` works even on a read-only disk, so the peer can still revert faults left by its previous
+            # start.
             self._lock_fd = open_lock(path / "lock")
         except OSError as error:
             raise HostEnvironmentError(
@@ -97,7 +103,9 @@ class DataDirectory:
         return identity
 
     def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
-        """Create and store a new incarnation, before any other peer can learn of it, and return the identity.
+        """Create and store a new incarnation, and return the updated identity.
+
+        The incarnation is stored first, so that no other peer can learn of one that is not on disk.
 
         Raises:
             Conflict: If the directory belongs to a peer with another name.
@@ -132,8 +140,8 @@ class DataDirectory:
     def advance_incarnation(self, incarnation: int) -> None:
         """Make the next start's incarnation larger than `incarnation`.
 
-        The argument is an incarnation that a peer with a copy of this directory has used. This object must not be used
-        afterward.
+        Call this on discovering that another peer has used `incarnation` with a copy of this directory. This peer must
+        then shut down, and must not use this object again.
         """
         assert self.identity is not None
         self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
